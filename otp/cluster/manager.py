@@ -28,10 +28,11 @@ from otp.core.reports import NodeFault, Report, RunSkipped
 from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
 from otp.spec.diff import is_job
+from otp.supervisor.calls import Respond
 from otp.supervisor.events import Activate, ChildTree
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.schedules import run_job
-from otp.supervisor.supervisor import Respond, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 
 CLAIM_SECONDS_MAX: Final = 2.0
 """How long `otp start` waits for the record store, before it leaves the child as a standby."""

@@ -30,7 +30,8 @@ from otp.core.requests import (
 from otp.core.states import is_down, state_name, state_of
 from otp.core.text import one_line
 from otp.core.tree import FRONT
-from otp.supervisor.supervisor import Respond, SupervisorRunner
+from otp.supervisor.calls import Respond
+from otp.supervisor.supervisor import SupervisorRunner
 from otp.telemetry.durable_health import GetHealth, Health
 from otp.telemetry.health import Facts, LastComparison, judge
 from otp.updates.worker_call import call_worker

@@ -8,8 +8,9 @@ from collections.abc import Callable
 from otp.core.frames import Control, ReadMeters
 from otp.core.reactor import Reactor, Timer
 from otp.core.requests import CallStats
+from otp.supervisor.calls import Respond
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import Respond, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 
 MAILROOM_SECONDS_MAX = 1.0
 """The wait for the mailroom's stats. The status must work even while the mailroom is frozen."""

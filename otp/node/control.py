@@ -20,7 +20,7 @@ from otp.core.reports import Report
 from otp.core.requests import NodeRequest, RecentReports, Subscribe, SupervisorRequest
 from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import FrameSocket, ProtocolError, accept_connections, is_same_user
-from otp.supervisor.supervisor import Respond
+from otp.supervisor.calls import Respond
 
 REPORTS_MAX = 1_000
 """How many reports a node keeps for `otp events` and `otp top`."""

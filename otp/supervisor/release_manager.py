@@ -99,7 +99,6 @@ class ReleaseManager:
         self._rereads = code.rereads
         self.has_deployed = False
         """Whether an update has tried to load code."""
-        spawner.waits_again = self._start_server_for
 
     # ------------------------------------------------------------ which child has which release
 
@@ -194,7 +193,7 @@ class ReleaseManager:
             clean = importer.with_python_path(clean)
         return {os.fsencode(name): os.fsencode(value) for name, value in clean.items()}
 
-    def _start_server_for(self, process: ChildProcess) -> None:
+    def start_server_for(self, process: ChildProcess) -> None:
         self._server(self.table.known[process.fork_server]).start()
 
     def _server(self, release: Release) -> ForkServer:

@@ -16,10 +16,10 @@ from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release, Reuse
 from otp.spec.diff import AnyChange, Replace
 from otp.supervisor import events as e
+from otp.supervisor.calls import Respond
 from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import Respond
 from otp.updates.deploy_plan import (
     address_of,
     is_dynamic,

@@ -135,7 +135,7 @@ class DataChecker:
             fork=like.fork,
         )
         self._then = then
-        self._process, self._mailbox = self._supervisors.spawn_unsupervised(
+        self._process, self._mailbox = self._supervisors.launcher.spawn_unsupervised(
             spec, f"{address}/{spec.id}", release, self
         )
 
@@ -148,7 +148,7 @@ class DataChecker:
     def process_ignored(self, process: ChildProcess) -> None: ...
 
     def process_exited(self, process: ChildProcess, reason: Reason) -> None:
-        self._supervisors.unsupervised_exited(process, reason)
+        self._supervisors.launcher.unsupervised_exited(process, reason)
         result: Verdict | str = reason.text or str(reason)
         with suppress(OSError, ValueError):
             result = msgspec.msgpack.decode(self._file.read_bytes(), type=Verdict)

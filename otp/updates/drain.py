@@ -52,11 +52,11 @@ class Drainer:
         replacement = Replacement(
             old, is_successor, changed=self._update.wake_soon, is_seamless=inherits
         )
-        self._supervisors.switchover.begin(replacement)
+        self._update.switchover.begin(replacement)
         try:
             yield replacement
         finally:
-            self._supervisors.switchover.end(replacement)
+            self._update.switchover.end(replacement)
 
     def await_start(self, replacement: Replacement, *, can_cancel: bool) -> Steps[None]:
         """Waits until the old process serves or has exited, since only then can it drain."""
@@ -91,7 +91,7 @@ class Drainer:
                 is_done() or is_cancelled or self._update.is_stopped(process_path(replacement.old))
             )
 
-        self._supervisors.switchover.drain(replacement, goal)
+        self._update.switchover.drain(replacement, goal)
         yield from self._update.until(is_over, seconds)
         return is_done()
 
@@ -100,7 +100,7 @@ class Drainer:
     ) -> Steps[bool]:
         """Drains the lanes, which stay open until now for callbacks. Then nothing gets through."""
         if replacement.old.has_lanes:
-            self._supervisors.switchover.take_lanes(replacement)
+            self._update.switchover.take_lanes(replacement)
             rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
             in_time = yield from self.drain(replacement, goal, rest)
         if not in_time:
@@ -115,7 +115,7 @@ class Drainer:
         supervisor = self._supervisors.supervisor_at(path[:-1])
         if not (old and supervisor and serves(old) and has_messages(old, supervisor)):
             return (yield from steps)
-        switchover = self._supervisors.switchover
+        switchover = self._update.switchover
 
         def release_early() -> None:  # a worker may need messages to pass its `ready` probe
             if (
@@ -136,7 +136,7 @@ class Drainer:
 
     def holding_group(self, group: RunningSupervisor, steps: Steps[None]) -> Steps[None]:
         """Drains a pool or a child with keys, and holds its messages while the steps rebuild it."""
-        switchover = self._supervisors.switchover
+        switchover = self._update.switchover
         with switchover.holding_group(group.pid, group.address, group.spec.name or "", group.path):
             begun = self._update.reactor.now()
             for old in reversed(group.processes):  # a front before its shards

@@ -18,9 +18,11 @@ from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan
 from otp.spec.replicas import expanded
 from otp.spec.rules import tree_problem
+from otp.supervisor.calls import Respond
+from otp.supervisor.replacement import Switchover
 from otp.supervisor.spawner import Spawner
 from otp.supervisor.started_with import as_started
-from otp.supervisor.supervisor import Respond, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 from otp.updates.reload import Reloader
 from otp.updates.replace import ProcessReplacer
 from otp.updates.restart import Restarter
@@ -57,12 +59,14 @@ class UpdateQueue:
         self,
         spawner: Spawner,
         supervisors: SupervisorRunner,
+        switchover: Switchover,
         reloaded: Callable[[], None],
         no_sources: str = "",
     ) -> None:
         self._reactor = supervisors.reactor
         self._spawner = spawner
         self._supervisors = supervisors
+        self._switchover = switchover
         self._reloaded = reloaded
         self._no_sources = no_sources
         self._current: list[Update] = []
@@ -197,6 +201,7 @@ class UpdateQueue:
             paths,
             pause=request.pause,
             spawner=self._spawner,
+            switchover=self._switchover,
             supervisors=self._supervisors,
             changed=self._changed,
         )

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
 from otp.core.tree import WireSupervisor
+from otp.supervisor.calls import Respond
 from otp.supervisor.release_manager import OnDisk, ReleaseManager
 from otp.supervisor.running import RunningSupervisor
-from otp.supervisor.supervisor import Respond
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
 from otp.updates.input_checks import listed
 from otp.updates.members import members

@@ -202,7 +202,7 @@ class ProcessReplacer:
         """Whether a new process would get other variables or folders than the old one had."""
         if old is None or not isinstance(spec, WireChild) or runs_to_completion(spec):
             return False
-        new = self._supervisors.next_spec(spec, old.address)
+        new = self._supervisors.launcher.next_spec(spec, old.address)
         return old.has_started and bool(what_changed(old, new))
 
     def _abort_restart(
@@ -299,7 +299,7 @@ class ProcessReplacer:
                     in_time = yield from self._stop_first(swap)
             finally:
                 # In this order, so that no message goes to a process that is stopping.
-                self._supervisors.switchover.release(replacement)
+                self._update.switchover.release(replacement)
                 self._update.spawner.stop_deferred(old)
             if request.start_first:
                 yield from self._update.ask(process_path(old), e.AwaitStop(request.id))
@@ -320,7 +320,7 @@ class ProcessReplacer:
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
         self._progress.enter(path, "stopping", seconds)
-        self._supervisors.switchover.hold(replacement)
+        self._update.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(
             replacement, STREAMS_DONE, seconds, can_cancel=options.can_cancel
         )
@@ -348,10 +348,10 @@ class ProcessReplacer:
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
         self._progress.enter(process_path(old), "stopping the old one", seconds)
-        self._supervisors.switchover.hold(replacement)
+        self._update.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(replacement, CALLS_DONE, seconds)
         yield from self.drainer.finish(replacement, CALLS_DONE, deadline, in_time=in_time)
-        self._supervisors.switchover.release(replacement)
+        self._update.switchover.release(replacement)
         rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
         return (yield from self.drainer.drain(replacement, STREAMS_DONE, rest))
 

@@ -140,7 +140,7 @@ class Restarter:
         process = self._supervisors.process_at(path)
         why = ""
         if isinstance(spec, WireChild) and spec.reload_signal and process and serves(process):
-            new = self._supervisors.next_spec(spec, process.address)
+            new = self._supervisors.launcher.next_spec(spec, process.address)
             why = what_changed(process, new, after_signal=True)
             if not why:
                 folder = real_folder(new) or process.folder

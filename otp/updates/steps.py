@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from otp.core.requests import (
     UpdateState,
 )
-from otp.supervisor.supervisor import Respond
+from otp.supervisor.calls import Respond
 
 T = TypeVar("T")
 Steps = Generator[Callable[[Respond], object], Any, T]

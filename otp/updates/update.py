@@ -13,8 +13,10 @@ from otp.core.requests import (
 )
 from otp.spec.diff import Path, overlap
 from otp.supervisor import events as e
+from otp.supervisor.calls import Respond
+from otp.supervisor.replacement import Switchover
 from otp.supervisor.spawner import Spawner
-from otp.supervisor.supervisor import Respond, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 from otp.updates.progress import Progress
 from otp.updates.steps import Driver, Steps, UpdateAborted
 
@@ -39,12 +41,14 @@ class Update:
         pause: float | None,
         spawner: Spawner,
         supervisors: SupervisorRunner,
+        switchover: Switchover,
         changed: Callable[[Update], None],
     ) -> None:
         self.kind = kind
         self.paths = paths
         self.spawner = spawner
         self.supervisors = supervisors
+        self.switchover = switchover
         self.reactor = supervisors.reactor
         self.driver = Driver()
         info = UpdateInfo(

@@ -13,7 +13,7 @@ from otp.core.errors import OtpError
 from otp.core.frames import CALL, ERROR, HELLO, REPLY, Envelope
 from otp.core.reactor import Reactor
 from otp.core.transport import FrameSocket
-from otp.supervisor.supervisor import Respond
+from otp.supervisor.calls import Respond
 
 
 def call_worker(

@@ -14,7 +14,7 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable
-from types import TracebackType
+from types import SimpleNamespace, TracebackType
 from typing import Any, Self
 
 from otp.core import codec
@@ -60,13 +60,21 @@ class Processes:
         self._fault = ""
         self._spawner = Spawner(
             self._reactor,
+            SimpleNamespace(
+                zygote_ready=self._is_warm,
+                zygote_exited=lambda lost: self._failed("the zygote exited"),
+                report_problem=self._failed,
+                guard=lambda: None,
+                # Each scenario has new supervisors.
+                watch=lambda process: self._supervisors.watch(process),  # noqa: PLW0108
+                output_pipes=lambda process: (),
+                forked=lambda: self._supervisors.start_late(),  # noqa: PLW0108
+                stopping=lambda process: self.process_serves(process, False),
+            ),
             node="here",
             creation="c",
             run_dir=self._folder.name,
             heartbeat=REST_SECONDS_MAX,
-            zygote_ready=self._is_warm,
-            zygote_exited=lambda lost: self._failed("the zygote exited"),
-            report_problem=self._failed,
         )
         self._clear()
 

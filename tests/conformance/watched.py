@@ -55,7 +55,7 @@ class WatchedSupervisors(SupervisorRunner):
     @property
     def idle(self) -> bool:
         """Whether, in addition, all requests are answered."""
-        return self.quiet and not self._requests
+        return self.quiet and not self._calls
 
     def process_started(self, process: ChildProcess) -> None:
         self._world.worker_started(process)

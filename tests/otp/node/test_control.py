@@ -15,7 +15,7 @@ from otp.core.reactor import Reactor
 from otp.core.requests import NodeInfo, RecentReports
 from otp.node import control
 from otp.node.control import ControlClient, ControlServer, ReportHistory
-from otp.supervisor.supervisor import Respond
+from otp.supervisor.calls import Respond
 from otp.testing import Start, eventually
 from tests.otp import programs
 

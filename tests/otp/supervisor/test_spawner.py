@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -39,13 +40,11 @@ def spawner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Spawner
     reactor = Reactor()
     yield Spawner(
         reactor,
+        Mock(guard=lambda: None, output_pipes=lambda process: ()),
         node="a",
         creation="c",
         run_dir=str(tmp_path),
         heartbeat=1.0,
-        zygote_ready=lambda: None,
-        zygote_exited=lambda lost: None,
-        report_problem=lambda text: None,
     )
     reactor.close()
 

@@ -21,9 +21,9 @@ from otp.core.requests import (
 )
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import events as s
+from otp.supervisor.calls import reply_to
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import reply_to
 
 PID, SUP = "<c.7@a>", "<c.s7@a>"
 WORKER = WireChild("w")

@@ -8,17 +8,17 @@ from __future__ import annotations
 import contextlib
 import heapq
 import itertools
+from functools import partial
 from types import SimpleNamespace
 
 from otp.core.frames import NodeConfig
 from otp.core.messages import NORMAL, SHUTDOWN, Reason
 from otp.core.reactor import Timer
 from otp.core.release import Code, Project
+from otp.node.wiring import Parts
 from otp.spec.diff import is_awaited
 from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.spawner import ChildProcess, ProcessState
-from otp.supervisor.supervisor import SupervisorRunner
-from otp.updates.queue import UpdateQueue
 
 LATENCY = 0.01
 EVENTS_MAX = 1_000
@@ -70,7 +70,8 @@ class FakeSpawner:
     run_dir = ""
     sockets = SimpleNamespace(users=())
 
-    def __init__(self, reactor):
+    def __init__(self, reactor, listener):
+        self.listener = listener
         self.processes = {}
         self.is_broken = lambda process: False
         self._reactor = reactor
@@ -108,7 +109,7 @@ class FakeSpawner:
         if process.starting:
             process.state = ProcessState.CANCELLED
         elif process.state is ProcessState.STARTED:
-            self.stopping(process)
+            self.listener.stopping(process)
             process.state = ProcessState.STOPPING
         self._reactor.after(LATENCY, lambda: self.exit(process, process.exit_order or SHUTDOWN))
 
@@ -128,11 +129,13 @@ class FakeSpawner:
 
 
 class FakeMailroom:
-    """Is both the `Switchover` and the `TreeObserver`. Workers drain after a moment."""
+    """Is both the `Switchover` and the `NodeEvents`. Workers drain after a moment."""
 
     report = root_started = root_exited = supervisor_started = supervisor_exited = ignore
+    send_options = stop_and_respond = ignore
 
     def __init__(self, reactor):
+        self.switchover = self
         self.replacements = []
         self.holds = set()
         self._reactor = reactor
@@ -218,16 +221,18 @@ class SimulatedNode:
 
     def __init__(self, tree):
         self.reactor = FakeReactor()
-        self.spawner = FakeSpawner(self.reactor)
         self.mailroom = FakeMailroom(self.reactor)
-        self.supervisors = SupervisorRunner(
-            self.reactor, self.spawner, self.mailroom, node="node", creation="c", tree=tree
+        parts = Parts(
+            NodeConfig("node", run_dir="", root=tree, authkey=b""),
+            self.reactor,
+            self.mailroom,
+            creation="c",
+            new_spawner=partial(FakeSpawner, self.reactor),
+            new_mailroom=lambda *_: self.mailroom,
+            new_releases=lambda config, *others: FakeReleaseManager(config, code("v1"), *others),
         )
-        config = NodeConfig("node", run_dir="", root=tree, authkey=b"")
-        self.releases = FakeReleaseManager(config, code("v1"), self.reactor, self.spawner, ignore)
-        self.supervisors.releases = self.releases
-        self.supervisors.switchover = self.mailroom
-        self.updates = UpdateQueue(self.spawner, self.supervisors, reloaded=ignore)
+        self.spawner, self.supervisors = parts.spawner, parts.supervisors
+        self.releases, self.updates = parts.releases, parts.updates
         self.supervisors.start(tree)
         self.settle()
 

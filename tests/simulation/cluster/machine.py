@@ -8,15 +8,13 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from otp.cluster.board import Board, Member
-from otp.cluster.manager import ClusterManager
 from otp.cluster.rule import KILL, STOP, LeaseLost, Refused, Rule
 from otp.core.cluster import NodeReport
 from otp.core.frames import NodeConfig
 from otp.core.messages import KILLED, NORMAL
 from otp.core.tree import ClusterConfig
-from otp.node.requests import RequestHandler
+from otp.node.wiring import Parts
 from otp.supervisor.spawner import LEASE_LOST
-from otp.supervisor.supervisor import SupervisorRunner
 from tests.otp.updates.simulated_node import (
     LATENCY,
     FakeMailroom,
@@ -64,8 +62,8 @@ class Kernel(FakeSpawner):
 
     zygote_pid = 0
 
-    def __init__(self, node, world):
-        super().__init__(SimpleNamespace(after=self._after_a_while))
+    def __init__(self, node, world, listener):
+        super().__init__(SimpleNamespace(after=self._after_a_while), listener)
         self._node = node
         self._world = world
 
@@ -79,7 +77,7 @@ class Kernel(FakeSpawner):
     def spawn(self, spec, address, owner, *, singleton=False, **options):
         process, mailbox = super().spawn(spec, address, owner)
         process.os_pid = 1_000 + process.serial
-        process.guard = self.guard() if singleton else None
+        process.guard = self.listener.guard() if singleton else None
         if spec.schedule:
             seconds = self._world.luck.choice([5, 5, 40])
             self._node.reactor.after(seconds, partial(self.exit, process, NORMAL))
@@ -111,14 +109,14 @@ class Kernel(FakeSpawner):
 
 
 class Switch:
-    def __init__(self, kernel):
+    def __init__(self, node):
         self.is_armed = False
-        self._kernel = kernel
+        self._node = node
 
     def close(self):
         if self.is_armed:
             self.is_armed = False
-            self._kernel.switch_closed()
+            self._node.kernel.switch_closed()
 
 
 class Session:
@@ -237,12 +235,12 @@ class Session:
 class Mailroom(FakeMailroom):
     """Also passes the events of the tree on to the node."""
 
-    send_options = ignore
-
     def __init__(self, node, world):
         super().__init__(node.reactor)
         self.report = lambda report: world.log(node.name, report)
         self.root_exited = node.root_exited
+        self.stop_and_respond = node.stop
+        self.singletons = SimpleNamespace(peer_boards={}, update=lambda *args, **options: None)
         self._spawned = partial(world.checks.spawned, node)
 
     def process_spawned(self, process, mailbox):
@@ -258,37 +256,28 @@ class Node:
         self.cut_until = 0.0
         self.is_stopping = False
         self.reactor = NodeReactor(world.clock)
-        self.kernel = Kernel(self, world)
         self.session = Session(self, world)
         self.mailroom = Mailroom(self, world)
         self._world = world
         cluster = ClusterConfig(lease=LEASE)
         config = NodeConfig(name, run_dir="", root=tree, authkey=b"", cluster=cluster)
-        supervisors = SupervisorRunner(
-            self.reactor, self.kernel, self.mailroom, node=name, creation="c", tree=tree
-        )
-        self.releases = FakeReleaseManager(config, code(release), self.reactor, self.kernel, ignore)
-        supervisors.releases = self.releases
-        supervisors.switchover = self.mailroom
-        handler = RequestHandler(config, self.kernel, supervisors, self.mailroom, self._stop)
-        self._manager = ClusterManager(
+        parts = Parts(
             config,
-            supervisors,
-            routes=SimpleNamespace(peer_boards={}, update=lambda *args, **options: None),
-            ask=handler.ask,
-            report=self.mailroom.report,
+            self.reactor,
+            self.mailroom,
+            creation="c",
+            new_spawner=partial(Kernel, self, world),
+            new_mailroom=lambda *_: self.mailroom,
+            new_releases=lambda config, *others: FakeReleaseManager(config, code(release), *others),
             new_session=self.session.connect,
-            new_switch=partial(Switch, self.kernel),
+            new_switch=lambda: Switch(self),
             new_reporter=lambda *args, **options: SimpleNamespace(
                 current=NodeReport(), update_ended=ignore
             ),
             wall_clock=lambda: world.wall_clock() + skew,
         )
-        supervisors.singletons = self._manager
-        self.kernel.guard = self._manager.guard
-        handler.cluster_view = self._manager.view
-        self.ask = handler.ask
-        self._supervisors = supervisors
+        self.kernel, self.releases, self.ask = parts.spawner, parts.releases, parts.handler.ask
+        self._manager, self._supervisors = parts.cluster, parts.supervisors
 
     def start(self):
         self._manager.start()
@@ -313,7 +302,7 @@ class Node:
         """Does what a message to a key does. The supervisors must refuse the keys of others."""
         self._supervisors.start_key(address, key, ignore)
 
-    def _stop(self, respond):
+    def stop(self, respond):
         if not self.is_stopping:
             self.is_stopping = True
             self._supervisors.stop(self._root)

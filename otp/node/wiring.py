@@ -1,0 +1,156 @@
+"""Connects the parts of a node. The simulations call this too, with other parts for the outside."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Protocol
+
+from otp.core.cluster import ClusterView
+from otp.core.frames import NodeConfig
+from otp.core.reactor import Reactor
+from otp.core.system.kill_switch import Guard
+from otp.node.mailroom import MailroomManager
+from otp.node.requests import RequestHandler
+from otp.releases.folders import NodeFolder
+from otp.supervisor.calls import Respond
+from otp.supervisor.kept import KeptStopped
+from otp.supervisor.observers import TreeObserver
+from otp.supervisor.spawner import ChildProcess, Spawner, SpawnListener
+from otp.supervisor.supervisor import SupervisorRunner
+from otp.supervisor.upcoming import close_unused_ports
+from otp.updates.queue import UpdateQueue
+
+if TYPE_CHECKING:  # a node imports them only if it has a cluster, or releases
+    from otp.cluster.manager import ClusterManager
+    from otp.supervisor.release_manager import ReleaseManager
+
+
+class NodeEvents(TreeObserver, Protocol):
+    """What the parts need from the process around them: see `NodeProcess`."""
+
+    def zygote_ready(self) -> None: ...
+    def zygote_exited(self, lost: list[ChildProcess]) -> None: ...
+    def report_problem(self, text: str) -> None: ...
+    def output_pipes(self, process: ChildProcess) -> tuple[int, ...]: ...
+    def stop_and_respond(self, respond: Respond) -> None: ...
+
+
+def _release_manager(
+    config: NodeConfig, reactor: Reactor, spawner: Spawner, is_declared: Callable[[str], bool]
+) -> ReleaseManager | None:
+    if config.code is None:
+        return None
+    # `otp.start` rarely needs these modules. A request must not be the first to import one: that
+    # would crash the node after an upgrade on disk, or without a free descriptor.
+    from otp.supervisor.release_manager import ReleaseManager
+    from otp.updates import added_code, deploy, new_code, release_info  # noqa: F401
+
+    return ReleaseManager(config, config.code, reactor, spawner, is_declared)
+
+
+class Parts:
+    """The parts of one node. It is the `SpawnListener`, and passes each event on to one of them.
+
+    `cluster_options` are further arguments for `ClusterManager`.
+    """
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        reactor: Reactor,
+        node: NodeEvents,
+        *,
+        creation: str,
+        new_spawner: Callable[[SpawnListener], Spawner],
+        new_mailroom: Callable[[Spawner, SupervisorRunner], MailroomManager],
+        new_releases: Callable[..., ReleaseManager | None] = _release_manager,
+        kept: KeptStopped | None = None,
+        **cluster_options: Any,
+    ) -> None:
+        self._node = node
+        self.spawner = spawner = new_spawner(self)
+        self.releases = releases = new_releases(config, reactor, spawner, self._is_declared)
+        self.supervisors = supervisors = SupervisorRunner(
+            reactor,
+            spawner,
+            node,
+            node=config.name,
+            creation=creation,
+            tree=config.root,
+            kept=kept,
+            folder=NodeFolder.of(config),
+            releases=releases,
+        )
+        supervisors.settled = lambda: close_unused_ports(supervisors, spawner)
+        if releases is not None and config.code is not None:
+            from otp.supervisor.generated_sources import GeneratedSources
+
+            supervisors.generated = GeneratedSources(
+                releases, reactor, spawner, tree=config.root, resume=supervisors.start_late
+            )
+        self.mailroom = mailroom = new_mailroom(spawner, supervisors)
+        self.updates = UpdateQueue(
+            spawner,
+            supervisors,
+            mailroom.switchover,
+            reloaded=mailroom.send_options,
+            no_sources=config.code.problem if config.code else "",
+        )
+        self.handler = RequestHandler(
+            config,
+            spawner,
+            supervisors,
+            mailroom,
+            self.updates,
+            cluster_view=self._cluster_view,
+            stop=node.stop_and_respond,
+        )
+        self.cluster: ClusterManager | None = None
+        if config.cluster is not None:
+            from otp.cluster import manager
+
+            self.cluster = supervisors.singletons = manager.ClusterManager(
+                config,
+                supervisors,
+                routes=mailroom.singletons,
+                ask=self.handler.ask,
+                report=node.report,
+                **cluster_options,
+            )
+            mailroom.singletons.may_start_key = self.cluster.may_start
+
+    def _is_declared(self, address: str) -> bool:
+        return self.supervisors.declared_at(address) is not None
+
+    def _cluster_view(self) -> ClusterView | None:
+        return None if self.cluster is None else self.cluster.view()
+
+    # ------------------------------------------------------------ see `SpawnListener`
+
+    def zygote_ready(self) -> None:
+        self._node.zygote_ready()
+
+    def zygote_exited(self, lost: list[ChildProcess]) -> None:
+        self._node.zygote_exited(lost)
+
+    def report_problem(self, text: str) -> None:
+        self._node.report_problem(text)
+
+    def guard(self) -> Guard | None:
+        return None if self.cluster is None else self.cluster.guard()
+
+    def watch(self, process: ChildProcess) -> None:
+        self.supervisors.watch(process)
+
+    def output_pipes(self, process: ChildProcess) -> tuple[int, ...]:
+        return self._node.output_pipes(process)
+
+    def forked(self) -> None:
+        self.supervisors.start_late()
+
+    def waits_for_fork_server(self, process: ChildProcess) -> None:
+        if self.releases is not None:
+            self.releases.start_server_for(process)
+
+    def stopping(self, process: ChildProcess) -> None:
+        self._node.process_serves(process, serves=False)

@@ -1,0 +1,154 @@
+"""Chooses the release, the variables and the folder of a new process, and spawns it."""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from otp.core.messages import Reason
+from otp.core.reports import NodeFault
+from otp.core.requests import StartDynamic
+from otp.core.tree import WireChild
+from otp.releases.folders import NodeFolder
+from otp.releases.moved_links import links_of
+from otp.releases.table import Release, is_task
+from otp.supervisor import events as e
+from otp.supervisor.calls import Respond
+from otp.supervisor.observers import TreeObserver
+from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.spawner import ChildProcess, ProcessOwner, Spawner
+from otp.supervisor.started_with import for_start, real_folder
+
+if TYPE_CHECKING:  # a node without releases never imports it
+    from otp.supervisor.release_manager import ReleaseManager
+
+
+class Launcher:
+    """Completes the spec of a child for one start. `declared_at` finds a spec by its address."""
+
+    def __init__(
+        self,
+        spawner: Spawner,
+        observer: TreeObserver,
+        *,
+        node: str,
+        root_id: str,
+        folder: NodeFolder,
+        releases: ReleaseManager | None,
+        declared_at: Callable[[str], e.ChildTree | None],
+    ) -> None:
+        self._spawner = spawner
+        self._observer = observer
+        self._node = node
+        self._root_id = root_id
+        self._folder = folder
+        self._releases = releases
+        self._declared_at = declared_at
+        self._task_releases: dict[tuple[str, object], Release] = {}  # by label and arguments
+
+    def with_release(self, request: StartDynamic, release: Release, respond: Respond) -> Respond:
+        """Gives a task the release of the worker that starts it. Use the returned `respond`."""
+        task = request.label, request.args
+
+        def answered(answer: Any) -> None:
+            self._task_releases.pop(task, None)
+            respond(answer)
+
+        self._task_releases[task] = release
+        return answered
+
+    def spawn(
+        self,
+        supervisor: RunningSupervisor,
+        start: e.StartProcess,
+        spec: WireChild,
+        owner: ProcessOwner,
+        *,
+        reserved: bool,
+    ) -> tuple[ChildProcess, socket.socket | None]:
+        """Starts the process of a supervisor's child. See `Spawner.spawn`."""
+        id = start.label or spec.id
+        path, address = supervisor.path_of(id), supervisor.address_of(id)
+        release, declared = self._release_for(spec, address, start)
+        # Dynamic children share one spec, which has the address of their supervisor.
+        spec_address = supervisor.address if start.label else address
+        if release is not None and spec_address in release.specs:
+            spec = release.specs[spec_address]
+            declared = spec
+        extra = start.args if isinstance(start.args, bytes) else spec.extra
+        spec, problem = self._for_start(self._folder.applied_to(spec), release)
+        if problem:
+            self._observer.report(NodeFault(path, time.time(), problem))
+        for held in list(self._spawner.sockets.users):
+            if held != spec.socket:  # an earlier spec of the child may have had this socket
+                self._spawner.sockets.release(held, address)
+        server = ""
+        environ = None
+        if self._releases is not None and release is not None:
+            server = self._releases.fork_server(spec, release)
+            environ = self._releases.inherited(spec, release)
+        process, mailbox = self._spawner.spawn(
+            spec,
+            address,
+            owner,
+            extra=extra,
+            reserved=reserved,
+            fork_server=server,
+            environ=environ,
+            singleton=spec.singleton or supervisor.is_in_singleton,
+        )
+        process.release = release
+        process.declared = declared
+        process.path = path
+        process.folder = real_folder(spec) or self._folder.real
+        process.links = links_of(spec, process.folder)
+        process.key = supervisor._labels.key_of(start.label)
+        return process, mailbox
+
+    def spawn_unsupervised(
+        self, spec: WireChild, address: str, release: Release, owner: ProcessOwner
+    ) -> tuple[ChildProcess, socket.socket | None]:
+        """Start a worker of a release that has no supervisor, and no address for messages."""
+        assert self._releases is not None
+        spec, _ = self._for_start(self._folder.applied_to(spec), release)
+        server = self._releases.fork_server(spec, release)
+        process, mailbox = self._spawner.spawn(spec, address, owner, fork_server=server)
+        process.path = f"{self._root_id}/{address}"
+        if process.control is not None:
+            self._observer.process_spawned(process, None)
+        return process, mailbox
+
+    def unsupervised_exited(self, process: ChildProcess, reason: Reason) -> None:
+        """Report the exit of an unsupervised worker, so that its output pipes are closed."""
+        self._observer.process_exited(process, reason)
+
+    def _release_for(
+        self, spec: WireChild, address: str, start: e.StartProcess
+    ) -> tuple[Release | None, WireChild]:
+        """Choose the release of a start. Also returns the spec that makes the child part of it."""
+        releases = self._releases
+        if releases is None:
+            return None, spec
+        if is_task(spec):
+            starters = self._task_releases.get((start.label, start.args))
+            if starters in releases.table.known.values():  # the starter may have exited long ago
+                return starters, spec
+        release = releases.release_for(spec, address)
+        if release is None and releases.is_placed(spec, address):
+            declared = self._declared_at(address)
+            if isinstance(declared, WireChild):
+                return releases.release_for(declared, address), declared
+        return release, spec
+
+    def _for_start(self, spec: WireChild, release: Release | None) -> tuple[WireChild, str]:
+        if self._releases is None or release is None:
+            return for_start(spec, self._node)
+        spec, problem = for_start(self._releases.with_env_files(spec, release), self._node)
+        return self._releases.placed(spec, release), problem
+
+    def next_spec(self, spec: WireChild, address: str) -> WireChild:
+        """The spec of a process that would start now, with its variables and its release folder."""
+        release = None if self._releases is None else self._releases.release_for(spec, address)
+        return self._for_start(self._folder.applied_to(spec), release)[0]

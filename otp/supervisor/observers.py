@@ -1,0 +1,65 @@
+"""What the supervisors tell the rest of the node, and what they ask the cluster."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+from typing import Protocol
+
+from otp.core.messages import Reason
+from otp.core.reports import Report
+from otp.supervisor.calls import Respond
+from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.spawner import ChildProcess
+
+
+class TreeObserver(Protocol):
+    """Receives the starts and exits of a node's supervisors and processes: see `NodeProcess`."""
+
+    def report(self, report: Report) -> None:
+        """An event for logs and metrics, such as a start or an exit."""
+
+    def root_started(self, root: RunningSupervisor) -> None:
+        """A supervisor that `SupervisorRunner.start` was given; again after `SupervisorDelayed`."""
+
+    def root_exited(self, root: RunningSupervisor, reason: Reason, error: str) -> None: ...
+    def supervisor_started(self, supervisor: RunningSupervisor) -> None: ...
+    def supervisor_exited(self, supervisor: RunningSupervisor, reason: Reason) -> None: ...
+    def process_spawned(self, process: ChildProcess, mailbox: socket.socket | None) -> None: ...
+    def process_serves(self, process: ChildProcess, serves: bool) -> None:
+        """The process is ready (True), or is shut down now."""
+
+    def process_exited(self, process: ChildProcess, reason: Reason) -> None:
+        """Comes before the supervisor of the process handles the exit."""
+
+
+class Singletons(Protocol):
+    """Decides which singletons may run on a node with `cluster`: see `ClusterManager`."""
+
+    lease: float
+
+    def singleton_of(self, address: str) -> str | None:
+        """The address of the singleton that this child is, or is part of."""
+
+    def may_start(self, address: str, key: str | None = None) -> bool:
+        """Whether this singleton, or this key of it, may get a process now."""
+
+    def start_by_hand(
+        self, address: str, start: Callable[[Respond], None], respond: Respond
+    ) -> None:
+        """Tries to get a singleton for this node, and then calls `start`."""
+
+    def update_ended(self) -> None:
+        """Tells the other nodes the result of a deploy or another update."""
+
+    def is_lease_ending(self) -> bool:
+        """Whether all singletons have to stop, because the lease was not renewed in time."""
+
+    def check_lease(self) -> None:
+        """Comes before an exit is handled, since a lost lease may be its cause."""
+
+    def gave_up(self, supervisor: RunningSupervisor, id: str) -> None:
+        """A child has had too many restarts."""
+
+    def tree_changed(self) -> None:
+        """Children may have started, exited or changed."""
