@@ -19,6 +19,13 @@ from tests.earlier import ROOT, has_commit
 from tests.previous import may_fail
 
 PACKAGES = ("otp", "ballot")
+STAND_INS = (
+    "tests/otp/updates/simulated_node.py",
+    "tests/conformance/real.py",
+    "tests/conformance/watched.py",
+)
+"""They build a node from its private parts, so today's versions are used. Otherwise each change of
+those parts would excuse all tests that run on them."""
 INSTALLER = ("Makefile", "pyproject.toml", "requirements.lock")
 
 
@@ -29,8 +36,8 @@ def prepare(commit: str, folder: Path) -> None:
     for name in PACKAGES:
         shutil.rmtree(folder / name)
         shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("supervisors.yaml", *INSTALLER):
-        shutil.copy(ROOT / name, folder)
+    for name in ("supervisors.yaml", *STAND_INS, *INSTALLER):
+        shutil.copy(ROOT / name, folder / name)
     subprocess.run(["make", "-s", ".venv", f"PYTHON={sys.executable}"], cwd=folder, check=True)
     subprocess.run(["git", "checkout", "-q", "--", *INSTALLER], cwd=folder, check=True)
 
