@@ -48,7 +48,7 @@ SOAK_SCRIPTS ?= 200
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
+.PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
 	test-compat test-previous record-release \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
@@ -65,6 +65,7 @@ help:
 	@echo '  make test-compat    check that programs and data of all releases still work (ALL=1: every archive)'
 	@echo '  make test-previous  run the quick tests of the last release on the current code'
 	@echo '  make lint           check style, types and import rules'
+	@echo '  make format         sort imports and format the code'
 	@echo
 	@echo 'Test other installations'
 	@echo '  make test-python    run the version-sensitive tests on another Python (VERSION=$(VERSION))'
@@ -136,6 +137,10 @@ lint: $(READY)
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+
+format: $(READY)
+	$(BIN)/ruff check --select I --fix --quiet
+	$(BIN)/ruff format
 
 # Lint runs beside pytest, and its output follows that of pytest. Both must pass.
 test: $(READY)
