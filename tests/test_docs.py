@@ -283,7 +283,7 @@ def test_commands_exist_with_their_options(shown: tuple[Block, list[str]]) -> No
 
 
 def test_make_has_the_targets_that_are_named() -> None:
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    targets = set(re.findall(r"^([.a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M))
     named = {words[1] for _, words in command_lines() if words[0] == "make"}
     assert named and named <= targets
 

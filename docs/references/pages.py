@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from docs.references import client_api, commands, environment, limits, yaml_files
+from docs.references import client_api, commands, environment, layers, limits, yaml_files
 from docs.references.markdown import Incomplete
 
 DOCS: Final = Path(__file__).resolve().parent.parent
@@ -16,7 +16,7 @@ _REGION: Final = re.compile(rf"^(<!-- generated: (.+?) -->)\n.*?^{END}$", re.MUL
 
 
 def generate() -> dict[str, str]:
-    """Returns the up-to-date text of each page, by its path below docs/."""
+    """Returns the up-to-date text of each page and picture, by its path below docs/."""
     regions = {
         "elections/commands.md": commands.ballot_regions(),
         "elections/election-file.md": yaml_files.election_regions(),
@@ -28,10 +28,11 @@ def generate() -> dict[str, str]:
         "otp/environment.md": environment.regions(environment.OTP),
         "otp/limits.md": limits.regions(limits.OTP),
     }
-    return {
+    pages = {
         name: fill(name, (DOCS / name).read_text(encoding="utf-8"), texts)
         for name, texts in regions.items()
     }
+    return pages | {"_static/layers.svg": layers.picture()}
 
 
 def fill(name: str, page: str, regions: Mapping[str, str]) -> str:

@@ -1,4 +1,4 @@
-"""Names that other versions know: see "Move or rename code" in CONTRIBUTING.md."""
+"""Names that other versions know: see "Move or rename code" in docs/changing-code.md."""
 
 import importlib
 import pkgutil
