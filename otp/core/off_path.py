@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import spec_from_file_location
@@ -48,8 +47,7 @@ def _imported() -> dict[str, Place]:
         if file := _file(name, variables):
             places[name] = Place(file)
         elif variables and not variables.get("__file__"):
-            with suppress(Exception):  # a module may put anything there
-                namespaces[name] = absolute_entries([*variables.get("__path__", ())])
+            namespaces[name] = _folders(variables)
     # A namespace package forgets a folder that has left the path, if it has another one there. And
     # pytest makes up parent packages without any folder. The submodules tell where they were.
     for name, variables in modules.items():
@@ -99,13 +97,25 @@ def _is_found(name: str) -> bool:
     An installed package of the same name does not count: it is not what the program runs.
     """
     for finder in sys.meta_path:
-        with suppress(Exception):  # the hook of some library
-            spec = None if finder is _finder else finder.find_spec(name, None)
-            if spec is None or not spec.origin:
-                continue
-            if finder is not PathFinder or not is_in_site_packages(spec.origin):
-                return True
+        origin = None if finder is _finder else _origin(finder, name)
+        if origin and (finder is not PathFinder or not is_in_site_packages(origin)):
+            return True
     return False
+
+
+def _origin(finder: Any, name: str) -> str | None:
+    try:
+        spec = finder.find_spec(name, None)
+    except Exception:  # the hook of some library
+        return None
+    return getattr(spec, "origin", None)
+
+
+def _folders(variables: dict[str, Any]) -> list[str]:
+    try:
+        return absolute_entries([*variables.get("__path__", ())])
+    except Exception:  # a module may put anything there
+        return []
 
 
 def _spec(name: str, place: Place) -> ModuleSpec | None:

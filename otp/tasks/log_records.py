@@ -16,7 +16,6 @@ import reprlib
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from types import CodeType, TracebackType
 from typing import Any
 
@@ -72,11 +71,11 @@ def _pack_value(value: Any, to_text: Callable[[Any], str]) -> Any:
     if type(value) in _PLAIN:
         return value
     text = _text(value, to_text)[:FIELD_BYTES_MAX]
-    with suppress(Exception):  # pickling runs user code
+    try:
         data = pickle.dumps(pickling.refer(value)[0], pickle.HIGHEST_PROTOCOL)
-        if len(data) <= FIELD_BYTES_MAX:
-            return "pickle", data, text
-    return text
+    except Exception:  # pickling runs user code
+        return text
+    return ("pickle", data, text) if len(data) <= FIELD_BYTES_MAX else text
 
 
 def _text(value: Any, to_text: Callable[[Any], str]) -> str:
@@ -182,11 +181,13 @@ def _unpack_value(packed: Any) -> Any:
         case "repr", text:
             return _Repr(text)
         case "exception", data, stacks:
-            with suppress(Exception):  # the record still has the text of the traceback
+            try:
                 error = raised.restore(pickle.loads(data), trusted=True)
                 for path, one in _linked(error):
                     BaseException.with_traceback(one, _traceback(stacks.get(path, [])))
-                return type(error), error, error.__traceback__
+            except Exception:  # the record still has the text of the traceback
+                return None
+            return type(error), error, error.__traceback__
     return None
 
 
