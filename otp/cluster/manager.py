@@ -33,6 +33,7 @@ from otp.supervisor.events import Activate, ChildTree
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.schedules import run_job
 from otp.supervisor.supervisor import SupervisorRunner
+from otp.updates.replace import error_word
 
 CLAIM_SECONDS_MAX: Final = 2.0
 """How long `otp start` waits for the record store, before it leaves the child as a standby."""
@@ -249,7 +250,7 @@ class ClusterManager:
             if must_run:
                 if child.is_standby:
                     answer = Failure("supervisor", f"standby: {self._why_no_run(address)}")
-                elif isinstance(answer, Failure) and answer.text.startswith("start_failed"):
+                elif isinstance(answer, Failure) and error_word(answer) == "start_failed":
                     self._pass_on(address, "start_failed")
             respond(answer)
 

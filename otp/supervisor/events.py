@@ -115,6 +115,8 @@ ErrorWord = Literal[
     "start_failed",
     "waiting",
 ]
+"""These words are protocol: updates, schedules and commands of other versions branch on them, and
+programs see them as `SupervisorError.reason`."""
 
 
 class Ok(msgspec.Struct, frozen=True):

@@ -2,12 +2,14 @@
 
 import json
 import pkgutil
+from typing import get_args
 
 from otp.core import phrases
-from otp.core.messages import Reason
+from otp.core.messages import Reason, ReasonKind
 from otp.core.reports import ChildExited, ChildStartFailed, report_text
 from otp.core.requests import RestartChild, TerminateChild
 from otp.core.tree import WireChild, WireSupervisor
+from otp.supervisor.events import ErrorWord
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode
 from tests.pinned.test_pinned_names import entries
 
@@ -34,6 +36,29 @@ def test_the_log_line_of_an_end_begins_with_its_phrase():
 
 def test_a_last_exit_begins_with_its_kind():
     assert (str(Reason("killed")), str(Reason("crash", "why"))) == ("killed", "crash: why")
+
+
+def test_no_kind_of_exit_is_renamed():
+    kinds = {"normal", "shutdown", "killed", "crash", "noconnection", "noproc"}
+    assert kinds - {*get_args(ReasonKind)} == set()
+
+
+def test_no_word_of_a_refusal_is_renamed():
+    """Types tie each writer to `ErrorWord`, but the readers get the word as text."""
+    words = {
+        *("already_present", "already_started", "bad_spec", "cancelled", "interrupted", "noproc"),
+        *("not_found", "overloaded", "restarting", "running", "simple_one_for_one"),
+        *("start_failed", "waiting"),
+    }
+    assert words - {*get_args(ErrorWord)} == set()
+
+
+def test_the_answer_to_a_needless_start_is_only_its_word():
+    node = SimulatedNode(WireSupervisor("shop", (WireChild("a", modules=("shop",)),)))
+    answers = []
+    node.supervisors.request("/", RestartChild("a"), answers.append)
+    node.settle()
+    assert [(answer.kind, answer.text) for answer in answers] == [("supervisor", "running")]
 
 
 def test_the_answer_to_a_failed_start_begins_with_its_word():
