@@ -71,6 +71,16 @@ def test_a_run_whose_write_got_no_reply_is_reported_or_left_to_the_next_holder(i
     assert cluster.skips == ([GIVEN_UP] if is_written else [])
 
 
+def test_a_run_that_was_given_up_is_reported_once():
+    cluster = Cluster()
+    runs = cluster.jobs.claim({"job": cluster.job}, cluster.board, "a", MIDNIGHT + HOUR)
+    board = replace(cluster.board, runs=runs)
+    for late in (10, 20):
+        cluster.jobs.claim({}, board, "a", MIDNIGHT + HOUR + late)
+        assert not cluster.jobs.granted(board)
+    assert cluster.skips == [GIVEN_UP]
+
+
 @pytest.mark.parametrize("missed", ["skip", "run"])
 def test_a_job_that_becomes_a_singleton_again_repeats_no_run(missed):
     cluster = Cluster(missed=missed)

@@ -369,6 +369,17 @@ def test_the_folder_is_synced_before_the_link_moves(
     assert linked_and_running(node, tmp_path) == [release] * 2
 
 
+def test_a_link_that_cannot_be_moved_brings_the_old_code_back(in_folders, tmp_path, monkeypatch):
+    def move_link(link, folder):
+        raise OSError(errno.EROFS, "injected")
+
+    monkeypatch.setattr("otp.updates.deploy.move_link", move_link)
+    node = in_folders()
+    info = node.run(requests.Deploy("deploy"))
+    assert (info.state, "injected" in info.problem) == ("failed", True)
+    assert linked_and_running(node, tmp_path) == ["v1"] * 2
+
+
 @pytest.mark.parametrize(
     ("check", "findings", "release"),
     [

@@ -1,0 +1,78 @@
+"""What an update may still start after it has been interrupted, and what it leaves behind."""
+
+from otp.core import requests
+from otp.core.messages import NORMAL
+from otp.core.tree import PerKeyConfig, WireChild, WireSupervisor
+from otp.spec.diff import digest
+from otp.updates.replace import PARALLEL_MAX
+from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
+from tests.otp.updates.test_sequences import actor, tree
+
+
+def test_a_stop_lets_no_queued_update_begin():
+    node = SimulatedNode(tree(WireChild("a", "program", command=("x",)), actor("b"), actor("c")))
+    untouched = node.supervisors.child("c").process
+    node.updates.begin(requests.Update("first", restart=(("a",), ("b",)), pause=60.0))
+    while node.info.phase != "pausing":
+        assert node.advance(1)
+    node.updates.begin(requests.Update("second", restart=(("c",), ("b",))))
+    node.updates.stopping(("b",))
+    assert node.info.state == "cancelled"
+    node.settle()
+    assert node.supervisors.child("c").process is untouched
+
+
+def test_after_one_key_has_failed_a_deploy_leaves_the_remaining_keys_alone():
+    keys = WireSupervisor(
+        "keys",
+        (actor("key", restart="temporary"),),
+        strategy="simple_one_for_one",
+        per_key=PerKeyConfig(idle=60, max=100),
+    )
+    node = SimulatedNode(tree(keys))
+    for key in range(3 * PARALLEL_MAX):
+        node.supervisors.start_key("keys", str(key), ignore)
+    node.settle()
+    last = node.processes[-PARALLEL_MAX:]
+    node.spawner.is_broken = lambda process: (process.key, process.release.name) == ("0", "v2")
+    assert node.run(requests.Deploy("deploy")).state == "failed"
+    assert all(process in node.processes for process in last)
+
+
+def test_after_a_good_rolling_restart_the_exits_of_a_supervisor_count_again():
+    inner = WireSupervisor("inner", (actor("a"),), max_restarts=0)
+    node = SimulatedNode(WireSupervisor("shop", (inner,), max_restarts=0))
+    assert node.run(requests.Update("roll", restart=(("inner",),), rolling=True)).state == "done"
+    node.spawner.exit(node.processes[0], CRASH)
+    node.settle()
+    assert node.supervisors.find("/") is None
+
+
+def test_a_child_that_a_reload_has_removed_leaves_nothing_to_a_new_one_with_its_id():
+    before = tree(actor("a"), actor("b"))
+    node = SimulatedNode(before)
+    child = node.supervisors.child("b")
+    node.spawner.exit(child.process, CRASH)
+    node.settle()
+    assert child.restarts == 1
+    reload = requests.Update("reload", tree=tree(actor("a")), seen=digest(before))
+    assert node.run(reload).state == "done"
+    node.supervisors.request("/", requests.StartChild(actor("b")), ignore)
+    node.settle()
+    assert child.is_active
+    assert (child.restarts, child.last_exit) == (0, "")
+
+
+def test_an_undo_names_a_permanent_child_whose_old_code_exits_normally_instead_of_starting():
+    node = SimulatedNode(WireSupervisor("shop", (actor("a"),), give_up=60.0))
+    node.updates.begin(requests.Deploy("deploy"))
+    while node.info.deploy.step != "trial":
+        assert node.advance(1)
+
+    def exits_normally(process):
+        node.spawner.exit(process, NORMAL)
+        return True
+
+    node.spawner.is_broken = exits_normally
+    node.spawner.exit(node.processes[0], CRASH)
+    assert "shop/a is not running" in node.finish().problem
