@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from otp.supervisor.spawner import ChildProcess
+from otp.supervisor.states import planned_state
 from otp.updates.deploy_plan import is_dynamic, path_of, stable_seconds
 from otp.updates.drain import serves
 from otp.updates.members import Member, members
@@ -79,7 +80,7 @@ class Recovery:
         if crashes := self._crashes[member.address]:
             return crashes >= CRASH_LOOP or not (member.process and serves(member.process))
         if member.child.is_recurring:
-            return False  # it may be between two runs
+            return planned_state(member.child) == "gave_up"  # or it is between two runs
         if member.process is None:
             has_finished = member.address in self._finished and member.spec.restart != "permanent"
             return member.child.is_enabled and not has_finished

@@ -76,3 +76,14 @@ def test_an_undo_names_a_permanent_child_whose_old_code_exits_normally_instead_o
     node.spawner.is_broken = exits_normally
     node.spawner.exit(node.processes[0], CRASH)
     assert "shop/a is not running" in node.finish().problem
+
+
+def test_an_undo_names_a_recurring_child_that_was_given_up():
+    spec = WireSupervisor("shop", (actor("a"), actor("b")), max_restarts=0, give_up=60.0)
+    node = SimulatedNode(spec)
+    node.spawner.is_broken = lambda process: process.release.name == "v2"
+    node.updates.begin(requests.Deploy("deploy"))
+    while node.info.child != "shop/a":
+        assert node.advance(1)
+    node.spawner.exit(node.supervisors.child("b").process, NORMAL)
+    assert "shop/b is not running" in node.finish().problem
