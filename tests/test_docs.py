@@ -210,6 +210,7 @@ def test_trees_are_valid_for_otp_and_for_editors(block: Block) -> None:
         ("A supervisor", Supervisor("x"), {"id", "children", "node"}),
         ("The node", otp.NodeOptions(), set()),
         ("The cluster", otp.ClusterOptions(), set()),
+        ("Alerts", otp.AlertOptions(), set()),
         ("Logs", otp.LogOptions(), set()),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import zlib
 from collections.abc import Callable, Collection
 from typing import TypeVar
 
@@ -30,11 +31,13 @@ _FIXED = (
 _FIXED_PATHS = {
     "tls": ("cert", "key", "ca"),
     "logs": ("dir",),
+    "alerts": ("ping_file",),
     "metrics": ("textfile",),
     "cluster": ("records_file",),
     "etcd": ("cert", "key", "ca"),
 }
 _NO_CLUSTER = "null"
+_NO_ALERTS = "None"
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -53,6 +56,9 @@ def fixed_options(options: NodeOptions) -> dict[str, str]:
     """Returns the options that a reload cannot change, as text, to compare them."""
     fixed = {name: repr(getattr(options, name)) for name in _FIXED}
     fixed["cluster"] = msgspec.json.encode(options.cluster).decode()
+    fixed["alerts"] = _NO_ALERTS
+    if options.alerts is not None:  # only a checksum, since it has secrets
+        fixed["alerts"] = str(zlib.crc32(msgspec.json.encode(options.alerts)))
     return {**fixed, "logs": repr(options.logs or LogOptions())}
 
 
@@ -77,7 +83,7 @@ def option_notes(
         with_paths(options, os.path.realpath),
     ]
     fixed = [fixed_options(variant) for variant in variants]
-    running = {"cluster": _NO_CLUSTER, **declared.fixed}
+    running = {"cluster": _NO_CLUSTER, "alerts": _NO_ALERTS, **declared.fixed}
     known = [field for field in fixed[0] if field in running]  # an older node lacks some
     changed += [name for name in known if all(one[name] != running[name] for one in fixed)]
     changed += _changed_places(Origin.of(declared.fixed), options)

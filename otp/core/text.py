@@ -231,6 +231,11 @@ def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
     return printable[: chars_max - 3] + "..."
 
 
+def is_web_url(text: str) -> bool:
+    """Returns whether text is an HTTP or HTTPS URL in ASCII, without a user name."""
+    return bool(re.fullmatch(r"https?://[\w.:\[\]-]+([/?][!-~]*)?", text, re.ASCII))
+
+
 def utc_minute(at: float) -> str:
     """Returns seconds since 1970 as a text such as "2027-01-15 08:00 UTC"."""
     return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC"

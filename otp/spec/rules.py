@@ -293,6 +293,26 @@ def peer_problem(name: Any, address: Any, *, encrypted: bool) -> str | None:
 
 
 PERIOD = rule("a duration above 0: use seconds, 200ms, 5s or 1m", is_period, DURATION)
+
+
+def _secret(advice: str, accepts: Callable[[Any], bool], schema: Schema | None = None) -> Rule:
+    """Returns a rule whose message does not quote the value."""
+    return Rule(lambda value: None if accepts(value) else advice, schema)
+
+
+SECRET_URL = _secret(
+    "this is not a valid URL: use the form https://HOST/PATH, without spaces or a user name",
+    lambda v: is_text(v) and text.is_web_url(v),
+)
+SECRET_URL_FILE = _secret(
+    "this is not the path of a file; a URL belongs in `ping`",
+    lambda v: not LOG_PATH(v) and "://" not in v,
+)
+SECRET_COMMAND = _secret(
+    "this is not a list of a program and its arguments: use [mail, -s, otp, ops@example.org]",
+    is_list,
+    command("").schema,
+)
 NETWORK_SECONDS_MIN = 0.5
 """TCP may delay an acknowledgement by 0.2 s, and repeats a lost packet only after as long."""
 NETWORK_TIMEOUT = rule(
