@@ -10,6 +10,8 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 
+import msgspec
+
 from otp.cli.command import (
     DOWN,
     FAILURE,
@@ -70,6 +72,8 @@ def _status(arguments: argparse.Namespace) -> int:
     lines += _without_repeats(found.warnings)
     lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
     lines += [view.one_line(note, None) for note in found.notes]
+    if found.is_all_well and not found.named:
+        lines.append("all is well")
     answer = {
         "ok": found.ok,
         "down": found.down,
@@ -80,7 +84,7 @@ def _status(arguments: argparse.Namespace) -> int:
     }
     if found.notes:
         answer["notes"] = found.notes
-    print_answer(arguments, answer, *(lines or ["all is well"]))
+    print_answer(arguments, answer, *lines)
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 
 
@@ -104,7 +108,14 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
         verdict = colour(verdict, VERDICT_STYLES[node.verdict])
         lines.append("  ".join((name, verdict, *rest)).rstrip())
     findings = [*found.problems, *(f"warning: {text}" for text in found.warnings)]
-    print_answer(arguments, found, *lines, "", *(findings or ["all is well"]))
+    findings += [f"note: {text}" for text in found.notes]
+    if found.is_all_well:
+        findings.append("all is well")
+    answer = msgspec.structs.asdict(found)
+    del answer["has_doubts"]
+    if not found.notes:
+        del answer["notes"]
+    print_answer(arguments, answer, *lines, "", *findings)
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 
 

@@ -21,6 +21,7 @@ from otp.core.requests import (
     GetCallStats,
     GetCertificates,
     GetCluster,
+    GetConditions,
     GetReleases,
     ListUpdates,
     NodeInfo,
@@ -33,7 +34,7 @@ from otp.core.tree import FRONT
 from otp.supervisor.calls import Respond
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.telemetry.durable_health import GetHealth, Health
-from otp.telemetry.health import Facts, LastComparison, judge
+from otp.telemetry.health import Facts, LastComparison, NodeWarning, assess
 from otp.updates.worker_call import call_worker
 
 CHECK_SECONDS = 1.0
@@ -145,7 +146,9 @@ class Reporter:
             releases=releases,
             certificates=self._latest(GetCertificates()),
             mismatches={path: health.misfit for path, health in healths.items()},
+            conditions=self._latest(GetConditions()),
         )
+        found = assess(facts)
         root = self._supervisors.tree.id
         states = {path: singleton_state(f"{root}/{path}", rows) for path in view.singletons}
         elsewhere = {path for member in view.members.values() for path in member.singletons}
@@ -160,7 +163,9 @@ class Reporter:
             release=releases.running,
             content=content,
             problems=first_lines(problems),
-            warnings=first_lines([f"{found.path}: {found.text}" for found in judge(facts)]),
+            warnings=_lines(found.warnings),
+            doubts=_lines(found.doubts),
+            notes=_lines(found.notes),
             singletons=states,
             overdue=self._overdue(view, states),
             ordinary=tuple(sorted(ordinary)),
@@ -251,6 +256,11 @@ def first_lines(lines: Sequence[str]) -> tuple[str, ...]:
     return tuple(kept)
 
 
+def _lines(findings: Sequence[NodeWarning]) -> tuple[str, ...]:
+    return first_lines([f"{one.path}: {one.text}" for one in findings])
+
+
 def _outline(report: NodeReport) -> object:
     """Leaves out the texts, since those with an age change at every check."""
-    return replace(report, problems=(), warnings=()), len(report.problems), len(report.warnings)
+    counts = [*map(len, (report.problems, report.warnings, report.doubts, report.notes))]
+    return replace(report, problems=(), warnings=(), doubts=(), notes=()), counts

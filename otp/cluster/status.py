@@ -51,6 +51,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     `nodes` is by name. `singletons` maps the path of each singleton, without the root, to the nodes
     that hold it.
+
+    `notes` and `has_doubts` are as in `Status`.
     """
 
     ok: bool
@@ -58,6 +60,13 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     singletons: dict[str, list[str]]
     problems: list[str]
     warnings: list[str]
+    notes: list[str] = []
+    has_doubts: bool = False
+
+    @property
+    def is_all_well(self) -> bool:
+        """Whether `otp status --cluster` says "all is well"."""
+        return not (self.problems or self.warnings or self.has_doubts)
 
 
 def judge_cluster(view: ClusterView) -> ClusterStatus:
@@ -75,6 +84,8 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
         )
     nodes = {name: _node(view, name) for name in names}
     problems = []
+    doubts = []
+    notes = []
     warnings = [f"{path}: {text}" for path, text in disagreements(view)]
     for name, node in nodes.items():
         if node.verdict == "missing":
@@ -87,6 +98,8 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
         else:
             problems += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].problems]
             warnings += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].warnings]
+            doubts += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].doubts]
+            notes += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].notes]
     for path, text in not_running(view, singletons, allow_starts=False):
         problems.append(f"{path}: {text}")
     if difference := _release_difference(nodes):
@@ -97,6 +110,8 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
         singletons=singletons,
         problems=[one_line(line, None) for line in problems],
         warnings=[one_line(line, None) for line in warnings],
+        notes=[one_line(line, None) for line in (*doubts, *notes)],
+        has_doubts=bool(doubts),
     )
 
 

@@ -36,6 +36,9 @@ class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """The singletons that it holds, and that have not been running for a while."""
     ordinary: tuple[str, ...] = ()
     """Its ordinary children that are singletons on another node."""
+    doubts: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+    """The first few notes of its own `otp status`: in place of "all is well", and beside it."""
 
 
 class ClusterView(msgspec.Struct, frozen=True):

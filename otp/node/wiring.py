@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from otp.core.cluster import ClusterView
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor
+from otp.core.requests import Conditions
 from otp.core.system.kill_switch import Guard
 from otp.node.mailroom import MailroomManager
 from otp.node.requests import RequestHandler
@@ -31,6 +32,7 @@ class NodeEvents(TreeObserver, Protocol):
     def zygote_ready(self) -> None: ...
     def zygote_exited(self, lost: list[ChildProcess]) -> None: ...
     def report_problem(self, text: str) -> None: ...
+    def conditions(self) -> Conditions: ...
     def output_pipes(self, process: ChildProcess) -> tuple[int, ...]: ...
     def stop_and_respond(self, respond: Respond) -> None: ...
 
@@ -103,6 +105,7 @@ class Parts:
             mailroom,
             self.updates,
             cluster_view=self._cluster_view,
+            conditions=node.conditions,
             stop=node.stop_and_respond,
         )
         self.cluster: ClusterManager | None = None

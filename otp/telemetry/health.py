@@ -1,13 +1,15 @@
 """Derives a node's health warnings from its processes, updates and metrics. Pure.
 
 `otp status`, `otp top`, the dashboard and the metrics all show the verdict of `judge`. A new kind
-of warning needs a rule in `KINDS` and a row in the table of docs/otp/logs-and-metrics.md.
+of warning needs a rule in `KINDS` and a row in the table of docs/otp/logs-and-metrics.md. A warning
+makes `--strict` fail, which stops deploy scripts, so a new kind usually belongs in `LEVELS` too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from posixpath import commonpath
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -16,6 +18,7 @@ from otp.core.paths import is_within
 from otp.core.requests import (
     CallStats,
     Certificates,
+    Conditions,
     Metric,
     ProcessInfo,
     ReleaseInfo,
@@ -71,6 +74,7 @@ class Facts(msgspec.Struct, frozen=True):
     mismatches: Mapping[str, str] = {}
     """Like `store_errors`, for classes that do not fit their data."""
     cluster: ClusterView | None = None
+    conditions: Conditions = Conditions()
 
 
 class LastComparison:
@@ -104,13 +108,43 @@ Findings = Iterator[tuple[str, float, str]]
 """The path, start time and text of each warning of one kind."""
 
 
+class Assessment(NamedTuple):
+    """All findings by weight. `doubts` are notes in place of "all is well", `notes` beside it."""
+
+    warnings: list[NodeWarning]
+    doubts: list[NodeWarning]
+    notes: list[NodeWarning]
+
+
+def assess(facts: Facts) -> Assessment:
+    """Returns all findings, in the order of `KINDS`. Their texts are safe for a terminal."""
+    found = Assessment([], [], [])
+    lists = {
+        "warning": found.warnings,
+        "with_alerts": found.warnings if facts.conditions.has_alerts else found.doubts,
+        "note": found.notes,
+    }
+    for kind, rule in KINDS.items():
+        for path, since, text in rule(facts):
+            finding = NodeWarning(path, kind, since, one_line(text, None))
+            lists[LEVELS.get(kind, "warning")].append(finding)
+    return found
+
+
 def judge(facts: Facts) -> list[NodeWarning]:
-    """Returns all warnings, in the order of `KINDS`. Their texts are safe for a terminal."""
-    return [
-        NodeWarning(path, kind, since, one_line(text, None))
-        for kind, rule in KINDS.items()
-        for path, since, text in rule(facts)
-    ]
+    """Returns the warnings of `assess`."""
+    return assess(facts).warnings
+
+
+def _condition(kind: str) -> Callable[[Facts], Findings]:
+    """Returns the rule for a kind that arrives as a `Condition`, with its text."""
+
+    def rule(facts: Facts) -> Findings:
+        for one in facts.conditions.found:
+            if one.kind == kind:
+                yield one.path or root_path(facts.rows), one.since, one.text
+
+    return rule
 
 
 def _crash_loops(facts: Facts) -> Findings:
@@ -439,4 +473,16 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "lease": _lease,
     "singleton_down": _singletons_down,
     "singleton_mismatch": _singleton_mismatches,
+    "invalid_tree": _condition("invalid_tree"),
+    "changed_tree": _condition("changed_tree"),
+    "changed_option": _condition("changed_option"),
+    "dropped_logs": _condition("dropped_logs"),
 }
+LEVELS: dict[str, Literal["with_alerts", "note"]] = {
+    "invalid_tree": "with_alerts",
+    "dropped_logs": "with_alerts",
+    "changed_tree": "note",
+    "changed_option": "note",
+}
+"""The kinds that are not always warnings. "with_alerts" is a warning on a node with `alerts`, and
+otherwise a note in place of "all is well". A "note" stands beside "all is well"."""

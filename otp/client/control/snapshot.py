@@ -11,6 +11,7 @@ from otp.core.cluster import ClusterView
 from otp.core.requests import (
     CallStats,
     Certificates,
+    Conditions,
     Metric,
     ProcessInfo,
     ReleaseInfo,
@@ -71,6 +72,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     releases: ReleaseInfo = ReleaseInfo()
     certificates: Certificates = Certificates()
     cluster: ClusterView | None = None
+    conditions: Conditions = Conditions()
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
@@ -86,6 +88,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
             self.releases,
             self.certificates,
             cluster=self.cluster,
+            conditions=self.conditions,
         )
         return judge(facts)
 

@@ -18,8 +18,10 @@ from otp.core.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
     Certificates,
+    Conditions,
     GetCallStats,
     GetCertificates,
+    GetConditions,
     Metric,
     NodeInfo,
     ProcessInfo,
@@ -27,7 +29,7 @@ from otp.core.requests import (
 )
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
-from otp.telemetry.health import Facts, judge
+from otp.telemetry.health import Facts, assess
 from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (public with Status)
 
 if TYPE_CHECKING:
@@ -44,7 +46,9 @@ class Status(msgspec.Struct, frozen=True):
 
     `named` has the children that were asked for, and `failed_jobs` the jobs whose last run failed.
     `updates` are running, waiting or failed. `durable` lists the problems of durable children,
-    each with the keys "path" and "problem". `notes` name the checks that this node cannot make.
+    each with the keys "path" and "problem". `notes` never change an exit code. They name the
+    checks that this node cannot make, and lesser problems. `has_doubts` says that one of them takes
+    the place of "all is well".
     """
 
     ok: bool
@@ -57,6 +61,13 @@ class Status(msgspec.Struct, frozen=True):
     has_all_shards: bool
     warnings: list[NodeWarning]
     notes: list[str] = []
+    has_doubts: bool = False
+
+    @property
+    def is_all_well(self) -> bool:
+        """Whether `otp status` says "all is well"."""
+        is_updating = not all(info.has_ended for info in self.updates)
+        return not (self.down or self.durable or self.warnings or is_updating or self.has_doubts)
 
 
 def status(
@@ -78,6 +89,7 @@ def status(
     releases = releases_of(control, compare=True, seconds=seconds)
     calls = call_stats(control)
     tls = certificates_of(control)
+    conditions = conditions_of(control)
     now = time.time()
     durable = []
     has_all_shards = True
@@ -101,15 +113,43 @@ def status(
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
     facts = Facts(
-        now, everything, updates, metrics, store_errors, calls, releases, tls, mismatches, cluster
+        now=now,
+        rows=everything,
+        updates=updates,
+        metrics=metrics,
+        store_errors=store_errors,
+        calls=calls,
+        releases=releases,
+        certificates=tls,
+        mismatches=mismatches,
+        cluster=cluster,
+        conditions=conditions,
     )
-    warnings = judge(facts)
-    warnings = concerning(warnings, [row.path for row in named])
-    is_ok = has_all_shards and not (down or (jobs and failed_jobs))
+    wanted = [row.path for row in named]
+    warnings, doubts, remarks = (concerning(found, wanted) for found in assess(facts))
     notes = [releases.note] if releases.note else []
     return Status(
-        is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings, notes
+        ok=has_all_shards and not (down or (jobs and failed_jobs)),
+        at=now,
+        named=named,
+        down=down,
+        failed_jobs=failed_jobs,
+        updates=updates,
+        durable=durable,
+        has_all_shards=has_all_shards,
+        warnings=warnings,
+        notes=notes + [f"{one.path}: {one.text}" for one in (*doubts, *remarks)],
+        has_doubts=bool(notes or doubts),
     )
+
+
+def conditions_of(control: ControlConnection) -> Conditions:
+    """Returns the problems that only the node itself knows of. Raises OtpError."""
+    try:
+        conditions: Conditions = control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:  # the node is too old to keep them
+        return Conditions()
+    return conditions
 
 
 def call_stats(control: ControlConnection) -> list[CallStats]:

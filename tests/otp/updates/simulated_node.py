@@ -15,6 +15,7 @@ from otp.core.frames import NodeConfig
 from otp.core.messages import NORMAL, SHUTDOWN, Reason
 from otp.core.reactor import Timer
 from otp.core.release import Code, Project
+from otp.core.requests import Conditions
 from otp.node.wiring import Parts
 from otp.spec.diff import is_awaited
 from otp.supervisor.release_manager import ReleaseManager
@@ -133,6 +134,7 @@ class FakeMailroom:
 
     report = root_started = root_exited = supervisor_started = supervisor_exited = ignore
     send_options = stop_and_respond = ignore
+    conditions = Conditions
 
     def __init__(self, reactor):
         self.switchover = self

@@ -47,7 +47,7 @@ ALLOWED = {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases "
-        "GetCallStats GetCertificates GetCluster",
+        "GetCallStats GetCertificates GetCluster GetConditions",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
