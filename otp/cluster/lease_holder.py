@@ -128,7 +128,7 @@ class LeaseHolder:
             return Outcome(board, refusal=self._refusal)
         self._rule.confirm(board)
         self._set_timer(self._rule.deadline)  # before the node can start anything
-        return Outcome(board, self._rule.deadline)
+        return Outcome(board, self._rule.deadline, dead_etcd=self._store.dead_members())
 
     def _next_round(self, outcome: Outcome) -> float:
         if outcome.store_error:

@@ -19,12 +19,14 @@ from otp.cluster.jobs import GIVEN_UP, Jobs
 from otp.cluster.local import LocalSingletons, has_keys, is_scheduled, ordinary_jobs
 from otp.cluster.moves import REASONS, Moves
 from otp.cluster.placement import Local, Placement, State
+from otp.cluster.reach import Reach
 from otp.cluster.report import Reporter
 from otp.cluster.session import Listener, Session
 from otp.core.cluster import ClusterView, NodeReport
 from otp.core.frames import Failure, NodeConfig
 from otp.core.reactor import Reactor
 from otp.core.reports import NodeFault, Report, RunSkipped
+from otp.core.requests import Condition
 from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
 from otp.spec.diff import is_job
@@ -33,6 +35,7 @@ from otp.supervisor.events import Activate, ChildTree
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.schedules import run_job
 from otp.supervisor.supervisor import SupervisorRunner
+from otp.telemetry.cluster_health import own_conditions
 from otp.updates.replace import error_word
 
 CLAIM_SECONDS_MAX: Final = 2.0
@@ -47,6 +50,7 @@ class Routes(Protocol):
     """Tells the mailroom which singletons exist, and which of them this node holds."""
 
     peer_boards: dict[str, str]
+    connected: set[str]
 
     def update(
         self,
@@ -107,6 +111,7 @@ class ClusterManager:
         self._placement = Placement(config.name, self.lease)
         self._jobs = Jobs(skipped=self._skipped)
         self._moves = Moves(config.name)
+        self._reach = Reach(config.name, config.peers)
         self._session = new_session(config, self._reactor, self)
         self._switch = new_switch()
         self._reporter = new_reporter(
@@ -176,6 +181,10 @@ class ClusterManager:
         self._has_lease = own is not None
         if own is not None:
             self._renewed_at = now
+        # A node without `listen` expects no connections, and one that boots has none yet.
+        can_connect = self._config.listen and self._supervisors.at("") is not None
+        specs = self._local.specs if can_connect else {}
+        self._reach.observe(board, specs, self._routes.connected, now)
         self._mark_standbys()
         self._placement.granted({} if own is None else own.holds)
         for move in self._moves.observe(board, self._session.id, now):
@@ -416,7 +425,13 @@ class ClusterManager:
             },
             leases_lost=self._leases_lost,
             silent=self._moves.silent(now),
+            unconnected=self._reach.unconnected(self._routes.connected, now),
+            dead_etcd=self._session.dead_etcd,
         )
+
+    def conditions(self) -> list[Condition]:
+        """Returns the cluster's part of the answer to `GetConditions`."""
+        return [*own_conditions(self.view(), self._wall_clock())]
 
     def _log(self, text: str, address: str = "") -> None:
         path = self._supervisors.display_path((address,)) if address else self._config.name

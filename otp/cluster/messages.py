@@ -48,6 +48,7 @@ class Outcome(msgspec.Struct, frozen=True, tag=True):
     deadline: float | None = None
     store_error: str = ""
     refusal: str = ""
+    dead_etcd: tuple[str, ...] = ()
 
 
 class Ended(msgspec.Struct, frozen=True, tag=True):

@@ -76,6 +76,8 @@ class Session:
         self.board = Board()
         self.problem = ""
         """Why the last round failed, or the last session ended early."""
+        self.dead_etcd: tuple[str, ...] = ()
+        """The endpoints that do not answer the lease holder."""
         self.retry_seconds = RETRY_SECONDS_MIN
         """How long to wait between `lease_lost` and `start`."""
         self._dead = deque[str](maxlen=DEAD_SESSIONS_MAX)
@@ -192,6 +194,7 @@ class Session:
             self._extend(outcome.deadline)
         if outcome.board is not None:
             self.board = outcome.board
+            self.dead_etcd = outcome.dead_etcd
             self._listener.board_received(outcome.board)
 
     def _extend(self, deadline: float) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +20,9 @@ from otp.copies.records import CoordinationError
 from otp.core.system import extras
 from otp.core.tree import ClusterConfig
 from otp.spec.etcd import EtcdOptions
+
+if TYPE_CHECKING:
+    from otp.copies.etcd_members import MemberWatch
 
 REQUEST_SHARE: Final = 0.125
 """The longest wait for one etcd member, as a share of the lease. It leaves time to try others."""
@@ -44,11 +47,13 @@ class BoardStore:
         while_locked: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self._name = config.records_file or "etcd"
+        self._etcd = None if config.etcd is None else EtcdOptions(**config.etcd)
+        self._members: MemberWatch | None = None
         self.document: Document
-        if config.etcd is None:
+        if self._etcd is None:
             self.document = FileDocument(config.records_file, root, _ERROR_MESSAGES, while_locked)
         else:
-            self.document = _open_etcd(EtcdOptions(**config.etcd), root, config.lease)
+            self.document = _open_etcd(self._etcd, root, config.lease)
 
     def change(self, update: Callable[[Board], Board | None]) -> tuple[bool, Board]:
         """Replaces the board by the result of `update`, unless that is None.
@@ -69,6 +74,16 @@ class BoardStore:
 
         is_written = self.document.update(update_json)
         return is_written, current
+
+    def dead_members(self) -> tuple[str, ...]:
+        """Returns the etcd endpoints that do not answer. The first call starts to watch them."""
+        if self._etcd is None or len(self._etcd.endpoints) < 2:
+            return ()
+        if self._members is None:
+            from otp.copies.etcd_members import MemberWatch  # needs the extra
+
+            self._members = MemberWatch(self._etcd, error_messages=None)
+        return self._members.unreachable
 
     def close(self) -> None:
         """Closes the file or the connections."""

@@ -22,9 +22,12 @@ FAILURES_MAX = 2
 
 
 class MemberWatch:
-    """Polls the etcd members in a thread, so that no failover waits for a dead member's timeout."""
+    """Polls the etcd members in a thread, so that no failover waits for a dead member's timeout.
 
-    def __init__(self, options: EtcdOptions, error_messages: ErrorMessages) -> None:
+    Without `error_messages`, it does not look for a `problem`: a frequent writer notices that.
+    """
+
+    def __init__(self, options: EtcdOptions, error_messages: ErrorMessages | None) -> None:
         self.problem = ""
         """Why etcd refuses changes although it answers."""
         self._error_messages = error_messages
@@ -43,8 +46,9 @@ class MemberWatch:
             time.sleep(ASK_SECONDS)
             for url, client in self._clients.items():
                 self._failures[url] = 0 if _answers(client) else self._failures[url] + 1
-            answering = [one for url, one in self._clients.items() if not self._failures[url]]
-            self.problem = _alarm(answering, self._error_messages)
+            if self._error_messages is not None:
+                answering = [one for url, one in self._clients.items() if not self._failures[url]]
+                self.problem = _alarm(answering, self._error_messages)
 
 
 def ask_members(options: EtcdOptions, error_messages: ErrorMessages) -> tuple[list[str], str]:

@@ -66,6 +66,10 @@ class ClusterView(msgspec.Struct, frozen=True):
     leases_lost: int = 0
     silent: dict[str, float] = {}
     """For each member, the seconds since this node last saw it renew its lease."""
+    unconnected: dict[str, float] = {}
+    """The members that hold something to call, with the seconds that they have no connection."""
+    dead_etcd: tuple[str, ...] = ()
+    """The endpoints of the record store that do not answer."""
 
     @property
     def is_joining(self) -> bool:

@@ -12,6 +12,7 @@ from math import inf
 from otp.core.errors import StartError
 from otp.core.frames import TlsLoaded, TlsPem
 from otp.core.requests import Certificates
+from otp.core.system.key_files import read_key_file
 from otp.core.tls import Tls, TlsHandshake, chain_of, checked_chain, read_tls_files
 
 RETRY_SECONDS = 10.0
@@ -42,13 +43,23 @@ class RenewingTls(Tls):
         """Reads the files if they have changed."""
         if not self._pem.paths:  # the node began before an upgrade, and would refuse the report
             return
-        versions = _versions_of(self._pem.paths)  # first, so that no later change is missed
+        versions = [*map(_version_of, self._pem.paths)]  # first, so that no later change is missed
         if versions == self._versions and time.monotonic() < self._retry_at:
             return
         self._versions = versions
-        problem = self._read() if versions else ""
+        problem = self._read() if all(versions) else ""
         self._retry_at = time.monotonic() + RETRY_SECONDS if problem else inf
-        self._report(TlsLoaded(self._pem, Certificates(self._chain, problem)))
+        missing = self._missing(versions)
+        self._report(TlsLoaded(self._pem, Certificates(self._chain, problem, (), missing)))
+
+    def _missing(self, versions: list[tuple[int, ...]]) -> tuple[str, ...]:
+        """Returns the deleted files if another one has changed. Deleting alone is allowed."""
+        pem = self._pem
+        gone = tuple(path for path in pem.paths if not os.path.exists(path))
+        files = zip(pem.paths, versions, (pem.cert, pem.key, pem.ca), strict=True)
+        if gone and any(version and _has_changed(path, used) for path, version, used in files):
+            return gone
+        return ()
 
     def _read(self) -> str:
         """Returns why the files cannot be used, or "" if they are in use now."""
@@ -66,12 +77,19 @@ class RenewingTls(Tls):
         return ""
 
 
-def _versions_of(paths: tuple[str, ...]) -> list[tuple[int, ...]]:
-    """Returns nothing for files that were only meant for the start: deleted ones, and pipes."""
+def _version_of(path: str) -> tuple[int, ...]:
+    """Returns nothing for a file that was only meant for the start: a deleted one, or a pipe."""
     try:
-        files = [os.stat(path) for path in paths]
+        file = os.stat(path)
     except OSError:
-        return []
-    if not all(stat.S_ISREG(file.st_mode) for file in files):
-        return []
-    return [(file.st_ino, file.st_size, file.st_mode, file.st_ctime_ns) for file in files]
+        return ()
+    if not stat.S_ISREG(file.st_mode):
+        return ()
+    return file.st_ino, file.st_size, file.st_mode, file.st_ctime_ns
+
+
+def _has_changed(path: str, used: bytes) -> bool:
+    try:
+        return read_key_file(path, secret=False) != used
+    except (StartError, OSError):
+        return False

@@ -19,6 +19,7 @@ from otp.core.frames import (
     Control,
     FromLogger,
     LineMatched,
+    LinesDropped,
     LoggerConfig,
     LoggerProblem,
     LogReport,
@@ -29,6 +30,7 @@ from otp.core.frames import (
 )
 from otp.core.reactor import Reactor
 from otp.core.reports import ChildStarted, LoggedReasons, Report, report_text
+from otp.core.requests import Condition
 from otp.core.system.safe_paths import make_folders
 from otp.core.tree import LogConfig, WireChild, WireSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
@@ -46,6 +48,8 @@ CRASHES_MAX = 2
 """A report on which so many loggers have crashed is dropped."""
 FLUSH_SECONDS_MAX = 0.5
 """How long the node waits at its exit for a slow reader of its stderr."""
+DROPPED_SECONDS = 300.0
+"""How long dropped lines stay in the status, if no further line shows whether the disk works."""
 
 _decode = msgspec.msgpack.Decoder(FromLogger).decode
 
@@ -61,6 +65,33 @@ class _CapturedOutput:
     def close(self) -> None:
         for fd in self.fds:
             os.close(fd)
+
+
+class DroppedLines:
+    """The files and folders for which the logger drops lines. All times are monotonic."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, tuple[float, str]] = {}  # the time and the cause, by place
+
+    def add(self, message: LinesDropped, now: float) -> None:
+        self._last = self._recent(now)
+        if message.cause:
+            self._last[message.where] = now, message.cause
+        else:
+            self._last.pop(message.where, None)
+
+    def conditions(self, now: float) -> list[Condition]:
+        """Returns at most one, since a full disk hits many files at once."""
+        if not (recent := self._recent(now)):
+            return []
+        where, (_, cause) = next(iter(recent.items()))
+        if len(recent) > 1:
+            where += f", and {len(recent) - 1} more"
+        text = f"log lines are being dropped: {cause} ({where}); free space, or restore the folder"
+        return [Condition("dropped_logs", text)]
+
+    def _recent(self, now: float) -> dict[str, tuple[float, str]]:
+        return {where: one for where, one in self._last.items() if now - one[0] < DROPPED_SECONDS}
 
 
 class LoggerManager:
@@ -85,6 +116,7 @@ class LoggerManager:
         self._spawned_at: dict[ChildProcess, float] = {}  # programs whose start is not reported yet
         self._stderr = NonBlockingStream(reactor, 2)
         self._waiting: deque[LogReport] = deque()
+        self.dropped = DroppedLines()
         self._serial = 0
         self._crashed_on = (0, 0)  # the report that the last logger did not finish, and how often
 
@@ -118,7 +150,7 @@ class LoggerManager:
         """Queue the configuration, the open pipes and the unwritten reports for a new logger."""
         self._process = process
         process.on_message = self._receive
-        self._send(LoggerConfig(self._config.name, self._logs))
+        self._send(LoggerConfig(self._config.name, self._logs, reports_drops=True))
         for serial, captured in self._captured.items():
             self._capture(captured)
             if captured.exited:
@@ -152,6 +184,8 @@ class LoggerManager:
                     self._waiting.popleft()
             case LoggerProblem(text):
                 self._report_problem(text)
+            case LinesDropped() as message:
+                self.dropped.add(message, time.monotonic())
             case LineMatched(serial):
                 captured = self._captured.get(serial)
                 if captured is not None and captured.process.health is not None:

@@ -40,6 +40,8 @@ class SingletonDirectory:
         self._holders: Holders = {}
         self.peer_boards: dict[str, str] = {}
         """See `HoldersChanged`."""
+        self.connected: set[str] = set()
+        """The nodes to which the mailroom has a connection."""
         self.may_start_key: Callable[[str, str], bool] = lambda address, key: False
         """Gets the path of a child with `per_key` in a singleton, and a key."""
         if config.cluster is not None:  # messages must wait even before the first board

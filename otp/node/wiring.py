@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
+from msgspec.structs import replace
+
 from otp.core.cluster import ClusterView
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor
@@ -105,7 +107,7 @@ class Parts:
             mailroom,
             self.updates,
             cluster_view=self._cluster_view,
-            conditions=node.conditions,
+            conditions=self._conditions,
             stop=node.stop_and_respond,
         )
         self.cluster: ClusterManager | None = None
@@ -124,6 +126,12 @@ class Parts:
 
     def _is_declared(self, address: str) -> bool:
         return self.supervisors.declared_at(address) is not None
+
+    def _conditions(self) -> Conditions:
+        own = self._node.conditions()
+        if self.cluster is None:
+            return own
+        return replace(own, found=(*own.found, *self.cluster.conditions()))
 
     def _cluster_view(self) -> ClusterView | None:
         return None if self.cluster is None else self.cluster.view()

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
+from otp.core.cluster import ACTIVE, IDLE, STALE_SHARE, ClusterView, NodeReport
+from otp.core.requests import Condition
 from otp.core.states import STATES
 
 _STATE_TEXTS: dict[str, str] = {name: state.text for name, state in STATES.items()}
@@ -23,6 +24,30 @@ def lease_problem(view: ClusterView) -> str:
         effect = "this node has no lease, so it runs no singletons"
     cause = view.store_error or "no answer from the record store of `cluster`; check the store"
     return f"{effect}: {cause}"
+
+
+def dead_etcd_text(urls: str) -> str:
+    """Says that some etcd members are dead, while the others still work."""
+    text = f"etcd does not answer at {urls}, so another failure may stop failover"
+    return f"{text}; start that member, or replace it if its disk is lost"
+
+
+def unreachable_text(node: str) -> str:
+    """Says that there is no connection to a member that holds singletons or keys."""
+    text = f"cannot reach node {node}, so calls to its singletons and keys fail"
+    return f"{text}; check `peers`, its `listen` and the firewall, and see `otp events`"
+
+
+def own_conditions(view: ClusterView, now: float) -> Iterator[Condition]:
+    """Yields the problems that other nodes cannot see on the board. `now` is the time of day."""
+    if not view.is_current:
+        return
+    for node, seconds in sorted(view.unconnected.items()):
+        # The singletons of a silent member are about to move.
+        if seconds >= STALE_SHARE * view.lease and not view.is_silent(node):
+            yield Condition("unreachable_member", unreachable_text(node), since=now - seconds)
+    if view.dead_etcd:
+        yield Condition("etcd_member", dead_etcd_text(", ".join(sorted(view.dead_etcd))))
 
 
 def not_running(

@@ -27,7 +27,7 @@ from otp.core.requests import (
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop, state_name
 from otp.core.text import one_line
 from otp.telemetry.certificates import certificate_problems
-from otp.telemetry.cluster_health import disagreements, lease_problem, not_running
+from otp.telemetry.cluster_health import dead_etcd_text, disagreements, lease_problem, not_running
 from otp.telemetry.durable_health import DATA_REMEDY, MISMATCH_ADVICE
 
 STUCK_SECONDS = 10.0
@@ -124,10 +124,10 @@ def assess(facts: Facts) -> Assessment:
         "with_alerts": found.warnings if facts.conditions.has_alerts else found.doubts,
         "note": found.notes,
     }
-    for kind, rule in KINDS.items():
+    for name, rule in KINDS.items():
         for path, since, text in rule(facts):
-            finding = NodeWarning(path, kind, since, one_line(text, None))
-            lists[LEVELS.get(kind, "warning")].append(finding)
+            finding = NodeWarning(path, name.partition("/")[0], since, one_line(text, None))
+            lists[LEVELS.get(name, "warning")].append(finding)
     return found
 
 
@@ -320,6 +320,13 @@ def _certificates(facts: Facts) -> Findings:
         yield root_path(facts.rows), since, text
 
 
+def _incomplete_renewal(facts: Facts) -> Findings:
+    if missing := ", ".join(facts.certificates.missing):
+        effect = "the node keeps its earlier certificate, and could not start again"
+        text = f"its `tls` files have changed, but {missing} cannot be found"
+        yield root_path(facts.rows), 0.0, f"{text}; until you add that, {effect}"
+
+
 def _lease(facts: Facts) -> Findings:
     if facts.cluster is not None and (problem := lease_problem(facts.cluster)):
         age = facts.cluster.age
@@ -400,8 +407,13 @@ def _etcd_members(facts: Facts) -> Findings:
     unusable = _sums(facts, "durable_records_problem")
     for path, urls, _ in _members(facts, "durable_etcd_member_away"):
         if path not in unusable:
-            text = f"etcd does not answer at {urls}, so another failure may stop failover"
-            yield path, 0.0, f"{text}; start that member, or replace it if its disk is lost"
+            yield path, 0.0, dead_etcd_text(urls)
+
+
+def _cluster_etcd_members(facts: Facts) -> Findings:
+    """A durable child usually has the same etcd. Then its warning is enough."""
+    known = {text for _, _, text in _etcd_members(facts)}
+    return (found for found in _condition("etcd_member")(facts) if found[2] not in known)
 
 
 def _missing_data(facts: Facts) -> Findings:
@@ -473,16 +485,23 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "lease": _lease,
     "singleton_down": _singletons_down,
     "singleton_mismatch": _singleton_mismatches,
+    "unreachable_member": _condition("unreachable_member"),
+    "etcd_member/cluster": _cluster_etcd_members,
+    "certificate/renewal": _incomplete_renewal,
     "invalid_tree": _condition("invalid_tree"),
     "changed_tree": _condition("changed_tree"),
     "changed_option": _condition("changed_option"),
     "dropped_logs": _condition("dropped_logs"),
 }
 LEVELS: dict[str, Literal["with_alerts", "note"]] = {
+    "etcd_member/cluster": "with_alerts",
+    "certificate/renewal": "with_alerts",
     "invalid_tree": "with_alerts",
     "dropped_logs": "with_alerts",
     "changed_tree": "note",
     "changed_option": "note",
 }
 """The kinds that are not always warnings. "with_alerts" is a warning on a node with `alerts`, and
-otherwise a note in place of "all is well". A "note" stands beside "all is well"."""
+otherwise a note in place of "all is well". A "note" stands beside "all is well".
+
+A name such as "certificate/renewal" gives its own level to one case of the kind "certificate"."""

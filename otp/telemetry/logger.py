@@ -26,6 +26,7 @@ from otp.core import phrases
 from otp.core.frames import (
     CaptureOutput,
     LineMatched,
+    LinesDropped,
     LoggerConfig,
     LoggerProblem,
     LogReport,
@@ -215,6 +216,8 @@ class Logger:
     def _start(self, config: LoggerConfig) -> None:
         self._node_name, logs = config.node, config.logs
         self._store = self._new_store(logs)
+        if config.reports_drops:
+            self._store.on_drop = self._node.send
         self._output = _choose_output() if logs.output == "auto" else logs.output
         if logs.output == "journald" or logs.output == "syslog":
             self._daemon = LogDaemon(
@@ -471,6 +474,7 @@ class LogStore:
     ) -> None:
         self.files, self._now, self._report = files, now, report
         self._problems: dict[str, _Problem] = {}  # by the file of a child; "" is the log folder
+        self.on_drop: Callable[[LinesDropped], object] = lambda _: None
 
     def shared_path(self, path: str) -> str:
         """Returns the path if each of its lines needs it, since others may write to its file."""
@@ -493,9 +497,11 @@ class LogStore:
                 self._report(f"{text} ({problem.where})")
             problem.dropped += lines.count(b"\n")
             problem.retry_at = self._now() + DISK_PAUSE_SECONDS
+            self.on_drop(LinesDropped(problem.where, error.strerror or str(error)))
             return
         if problem is not None:
             del self._problems[self._disk(path)]
+            self.on_drop(LinesDropped(problem.where, ""))
             text = f"{phrases.LOG_FILES} are being written again"
             self._report(f"{text}; {problem.dropped} lines were dropped ({problem.where})")
 

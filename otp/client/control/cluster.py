@@ -14,7 +14,7 @@ from otp.core.errors import OtpError, Undecodable
 from otp.core.paths import is_below, is_within
 from otp.core.requests import GetCluster
 from otp.core.text import one_line
-from otp.telemetry.cluster_health import is_settling, lease_problem, not_running
+from otp.telemetry.cluster_health import is_settling, lease_problem, not_running, unreachable_text
 
 SETTLE_SECONDS_MAX = 3.0
 """How long a check waits for a node to join, or for a singleton to start."""
@@ -67,6 +67,9 @@ def timeout_cause(run_dir: str, address: str) -> str:
     if problem := lease_problem(view):
         return one_line(f"{path} is a singleton, and {problem}", None)
     problems = [text for _, text in not_running(view, [path], allow_starts=False)]
+    problems += [
+        unreachable_text(node) for node in view.holders_of(path) if node in view.unconnected
+    ]
     return one_line(f"{path}: {problems[0]}", None) if problems else ""
 
 

@@ -12,6 +12,7 @@ from otp.client.control.cluster import cluster_of
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_MAX, releases_of
 from otp.client.control.selection import Selection, find_all
+from otp.client.control.tree_file import tree_conditions
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
 from otp.core.paths import is_below, is_in_any
@@ -110,7 +111,11 @@ def status(
         durable += [{"path": path, "problem": problem} for problem in problems if problem]
     down = [*filter(is_down, rows)]
     failed_jobs = [*filter(has_failed_run, rows)]
-    infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
+    all_updates = list_updates(control, ANSWER_SECONDS_MAX)
+    is_updating = not all(info.has_ended for info in all_updates)
+    of_file = tree_conditions(control, started=everything[0].started, is_updating=is_updating)
+    conditions = msgspec.structs.replace(conditions, found=(*conditions.found, *of_file))
+    infos = including(all_updates, [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
     facts = Facts(
         now=now,

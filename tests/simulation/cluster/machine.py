@@ -123,6 +123,7 @@ class Session:
     """Stands for `Session` and its lease holder. A claim and its answer each take a moment."""
 
     retry_seconds = 0.05
+    dead_etcd = ()
 
     def __init__(self, node, world):
         self.id = ""
@@ -240,7 +241,9 @@ class Mailroom(FakeMailroom):
         self.report = lambda report: world.log(node.name, report)
         self.root_exited = node.root_exited
         self.stop_and_respond = node.stop
-        self.singletons = SimpleNamespace(peer_boards={}, update=lambda *args, **options: None)
+        self.singletons = SimpleNamespace(
+            peer_boards={}, connected=set(), update=lambda *args, **options: None
+        )
         self._spawned = partial(world.checks.spawned, node)
 
     def process_spawned(self, process, mailbox):

@@ -1,0 +1,120 @@
+"""Checks a node's tree file: whether the next start could load it, and whether the node runs it.
+
+It imports none of the app's code, since a status must be quick and have no side effects.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.node_code import is_ours, node_environ
+from otp.client.origin import OTP_VERSION, Origin
+from otp.core import importer
+from otp.core.errors import OtpError, SpecError, Undecodable
+from otp.core.release import CodeError, is_within, moved
+from otp.core.requests import Condition, Declared, GetDeclared
+from otp.core.system.safe_paths import NO_BLOCK
+
+if TYPE_CHECKING:
+    from otp.client.control_connection import ControlConnection
+    from otp.core.tree import WireChild
+    from otp.spec.tree import Supervisor
+
+PEEK_BYTES = 1 << 20
+"""A larger file is always loaded."""
+
+
+def tree_conditions(
+    control: ControlConnection, *, started: float, is_updating: bool
+) -> Iterator[Condition]:
+    """Yields what is wrong with the file of a node that `started` then. Raises OtpError."""
+    try:
+        declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:  # the node is too old to have an origin
+        return
+    origin = Origin.of(declared.fixed)
+    if origin is None or not (file := _file_of(origin)) or not is_ours(control):
+        return
+    is_upgraded = origin.otp_version != OTP_VERSION
+    if not is_upgraded and _is_as_loaded(file, started):
+        return
+    try:
+        environ = importer.without_python_path(origin.before_imports(node_environ(control)))
+    except CodeError:  # with other variables, the result would mean nothing
+        return
+    from otp.client.fixed_options import option_notes  # only now: health checks must start fast
+    from otp.spec.loader import load_with_files
+
+    try:
+        tree, files = load_with_files(file, tree=origin.tree, environ=environ)
+    except SpecError as error:
+        effect = "its file no longer loads, so the next start would fail"
+        yield Condition("invalid_tree", f"{effect}: {error.problems[0]}; see `otp check`")
+        return
+    # Flags and `otp scale` also make a node differ from its file.
+    if is_updating or is_upgraded or not any(_is_written(one, started) for one in files):
+        return
+    if _differs(declared, tree):
+        text = f"{file} has changed since it was loaded; see `otp diff`, then reload or deploy"
+        yield Condition("changed_tree", text)
+    for text in option_notes(declared, tree.node):
+        yield Condition("changed_option", text)
+
+
+def _file_of(origin: Origin) -> str:
+    """Returns the YAML file that the next start would read, or "" if there is none."""
+    if origin.is_python or not origin.source:
+        return ""
+    file = os.path.normpath(os.path.join(origin.cwd, origin.source))
+    if file.startswith(("/dev/stdin", "/dev/fd/", "/proc/")):  # here, that is another file
+        return ""
+    if os.path.islink(origin.release) and is_within(file, origin.first):
+        return moved(file, origin.first, origin.release)
+    return file
+
+
+def _is_written(file: str, since: float) -> bool:
+    """Uses the time of the inode's last change, which `mv` and `rsync` cannot keep."""
+    try:
+        return max(os.stat(file).st_ctime, os.lstat(file).st_ctime) >= since
+    except OSError:
+        return True
+
+
+def _is_as_loaded(file: str, started: float) -> bool:
+    """Whether the node has started from this very text. That spares most checks the parser."""
+    if not _is_written(file, started):
+        with suppress(OSError), open(os.open(file, os.O_RDONLY | NO_BLOCK), "rb") as stream:
+            text = stream.read(PEEK_BYTES)
+            return len(text) < PEEK_BYTES and b"include" not in text
+    return False
+
+
+def _differs(declared: Declared, tree: Supervisor) -> bool:
+    """Whether a reload would change anything, unless that is only because of new code."""
+    from msgspec.structs import replace
+
+    from otp.client.control.reload import align, spelled_like
+    from otp.client.control.run_options import RunOptions
+    from otp.client.fixed_options import cluster_of
+    from otp.spec import encode
+    from otp.spec.diff import merged, plan
+    from otp.spec.replicas import expanded
+
+    def with_code(was: WireChild, now: WireChild) -> WireChild:
+        if not (was.payload and now.payload):
+            return now
+        return replace(now, kind=was.kind, takes_replica=was.takes_replica, modules=was.modules)
+
+    old = expanded(declared.tree)
+    tree = RunOptions.of(declared.fixed).applied_to(tree)
+    try:
+        new = expanded(encode.tree(tree, cluster_of(declared), imports=False))
+        new = spelled_like(old, align(old, merged(old, new, with_code)), declared.folder)
+        return bool(plan(old, new))
+    except (OtpError, ValueError):  # such as an unknown user, or another root: `otp diff` says so
+        return True
