@@ -52,8 +52,8 @@ def tree_conditions(
     try:
         tree, files = load_with_files(file, tree=origin.tree, environ=environ)
     except SpecError as error:
-        effect = "its file no longer loads, so the next start would fail"
-        yield Condition("invalid_tree", f"{effect}: {error.problems[0]}; see `otp check`")
+        effect = "its file no longer loads, so the next start would fail (see `otp check`)"
+        yield Condition("invalid_tree", f"{effect}: {error.problems[0]}")
         return
     # Flags and `otp scale` also make a node differ from its file.
     if is_updating or is_upgraded or not any(_is_written(one, started) for one in files):
@@ -108,7 +108,8 @@ def _differs(declared: Declared, tree: Supervisor) -> bool:
     def with_code(was: WireChild, now: WireChild) -> WireChild:
         if not (was.payload and now.payload):
             return now
-        return replace(now, kind=was.kind, takes_replica=was.takes_replica, modules=was.modules)
+        of_code = ("kind", "takes_replica", "extra", "modules")
+        return replace(now, **{field: getattr(was, field) for field in of_code})
 
     old = expanded(declared.tree)
     tree = RunOptions.of(declared.fixed).applied_to(tree)

@@ -85,6 +85,20 @@ def test_the_guide_renews_certificates_and_authority_without_a_restart(otp_start
 
 
 @pytest.mark.long
+def test_a_renewal_without_its_key_is_noted(otp_start, tmp_path):
+    a = Cluster(otp_start, aged(tmp_path, 80 * DAY)).start("a")
+    key = tmp_path / "a.key"
+    key.rename(tmp_path / "away")
+    assert a.status().is_all_well  # the file may have been meant only for the start
+    (tmp_path / "a.pem").write_bytes((tmp_path / "a.pem").read_bytes() + b"\n")
+    found = a.status()
+    assert found.has_doubts and not found.warnings
+    assert str(key) in found.notes[0]
+    (tmp_path / "away").rename(key)
+    assert a.status().is_all_well
+
+
+@pytest.mark.long
 def test_broken_files_never_replace_working_ones(otp_start, tmp_path):
     cluster = Cluster(otp_start, aged(tmp_path, DAY, ["a"]))
     a = cluster.start("a")

@@ -63,9 +63,7 @@ def test_the_exit_after_a_crash(reason, uptime, was_stopped, series):
 def test_the_manual_lists_every_kind():
     manual = (Path(__file__).parents[3] / "docs/otp/logs-and-metrics.md").read_text()
     section = manual.partition("## Warnings")[2].partition("\n## ")[0]
-    assert re.findall(r"^\| `(\w+)`", section, re.M) == [
-        kind for kind in KINDS if "/" not in kind
-    ]
+    assert re.findall(r"^\| `(\w+)`", section, re.M) == [kind for kind in KINDS if "/" not in kind]
 
 
 def test_a_reload_that_could_not_add_its_child_is_a_warning():

@@ -2,12 +2,14 @@
 
 import asyncio
 import json
+import socket
 
 import pytest
 
 import otp
 import otp.aio
 from otp.testing import eventually
+from tests.etcd import etcd_members, installed
 from tests.system.singletons.nodes import ACTOR, KEYS, WAIT_SECONDS_MAX, three_nodes
 
 pytestmark = pytest.mark.long
@@ -61,3 +63,28 @@ def test_commands_follow_a_singleton_through_the_cluster(tmp_path):
         wait_for(lambda: kinds("a") == kinds("b") == ["singleton_down"])
         assert "actor: runs nowhere" in run("a", "status", "--cluster", code=3)
         assert nodes["a"].status().ok
+
+
+def test_a_holder_that_cannot_be_reached_is_a_warning_and_the_cause_of_a_timeout(tmp_path):
+    with three_nodes(tmp_path, ACTOR, start="") as nodes, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for name, peer in ("ab", "ba"):
+            nodes.trees[name]["node"]["peers"] = {peer: f"127.0.0.1:{closed.getsockname()[1]}"}
+        nodes.start("a")
+        nodes.holder("actor")
+        nodes.start("b")
+        wait_for(lambda: "unreachable_member" in [w.kind for w in nodes["b"].status().warnings])
+        wait_for(lambda: "node b: root: cannot reach" in str(nodes["a"].cluster_status().warnings))
+        call = nodes.command("b", "call", "actor", "node", "--timeout", "0.5")
+        assert "cannot reach node a" in call.stdout
+
+
+@pytest.mark.skipif(not installed(), reason="etcd is not installed")
+def test_a_dead_etcd_member_is_noted_without_a_durable_child(tmp_path):
+    with etcd_members(tmp_path / "etcd") as etcd, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        dead = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        with three_nodes(tmp_path, etcd=[*etcd.endpoints, dead], lease=15, start="a") as nodes:
+            wait_for(lambda: dead in str(nodes["a"].cluster_status().notes))
+            done = nodes.command("a", "status", "--strict")
+            assert done.returncode == 0 and dead in done.stdout and "all is well" not in done.stdout
