@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from otp.core.cluster import NodeReport
+from otp.core.jobs import JobRecord
 from otp.core.slots import SLOTS
 
 FORMAT: Final = 1
@@ -26,6 +27,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `peers`, `authkey_hash`: show which cluster the node belongs to.
     - `wants`, `holds`, `resigned`, `report`: see `Claim`.
     - `beat`: the version of the board that this session wrote last.
+    - `records_jobs`: it reports the results of its `runs`, which older versions do not.
     """
 
     node: str
@@ -37,6 +39,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     resigned: dict[str, str] = {}
     report: NodeReport | None = None
     beat: int = 0
+    records_jobs: bool = False
 
     def mask(self, path: str) -> int:
         """Returns the slots of a singleton that this session holds."""
@@ -54,7 +57,7 @@ class Run(msgspec.Struct, frozen=True):
 
 
 class Board(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a cluster, with `members` by session, and `runs` by the path of the job.
+    """The state of a cluster, with `members` by session, and `runs` and `jobs` by address.
 
     `version` grows with every write, and serves as the fence. `id` is the session that created the
     board, so an older board has a smaller one.
@@ -65,6 +68,8 @@ class Board(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 0
     members: dict[str, Member] = {}
     runs: dict[str, Run] = {}
+    jobs: dict[str, JobRecord] = {}
+    """Not in `Run`, since older versions drop the unknown fields of an entry that they change."""
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +81,7 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     - `resigned`: why the node cannot run each of its other singletons.
     - `runs`: new entries for the jobs that it holds: see `otp.cluster.jobs`.
     - `peer_boards`: the id of the board of each connected node that has one of its singletons.
+    - `jobs`: what it knows about jobs, and the board does not. None from an older version.
     """
 
     wants: dict[str, int] = {}
@@ -84,6 +90,7 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     runs: dict[str, Run] = {}
     peer_boards: dict[str, str] = {}
     report: NodeReport | None = None
+    jobs: dict[str, JobRecord] | None = None
 
 
 def home(members: dict[str, Member], path: str, node: str) -> int:
@@ -110,7 +117,8 @@ def _scores(node: str) -> list[bytes]:
 
 def is_renewal(old: Board, new: Board) -> bool:
     """Returns whether two boards differ only in their version and their beats."""
-    return old.runs == new.runs and _without_beats(old) == _without_beats(new)
+    has_same_jobs = old.runs == new.runs and old.jobs == new.jobs
+    return has_same_jobs and _without_beats(old) == _without_beats(new)
 
 
 def _without_beats(board: Board) -> dict[str, Member]:

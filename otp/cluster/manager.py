@@ -32,6 +32,7 @@ from otp.core.system.kill_switch import Guard, KillSwitch
 from otp.spec.diff import is_job
 from otp.supervisor.calls import Respond
 from otp.supervisor.events import Activate, ChildTree
+from otp.supervisor.job_history import JobHistory
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.schedules import run_job
 from otp.supervisor.supervisor import SupervisorRunner
@@ -92,6 +93,7 @@ class ClusterManager:
         routes: Routes,
         ask: Callable[[Any, Respond], None],
         report: Callable[[Report], None],
+        history: JobHistory,
         new_session: Callable[[NodeConfig, Reactor, Listener], Session] = Session,
         new_switch: Callable[[], KillSwitch] = KillSwitch,
         new_reporter: Callable[..., Reporter] = Reporter,
@@ -113,6 +115,8 @@ class ClusterManager:
         self._moves = Moves(config.name)
         self._reach = Reach(config.name, config.peers)
         self._session = new_session(config, self._reactor, self)
+        self._history = history
+        history.publish = self._session.poke
         self._switch = new_switch()
         self._reporter = new_reporter(
             self._reactor, supervisors, ask, changed=self._session.poke, run_dir=config.run_dir
@@ -167,6 +171,7 @@ class ClusterManager:
         return replace(
             self._last_claim,
             runs=runs,
+            jobs=self._history.unshared(),
             peer_boards=self._routes.peer_boards,
             report=self._reporter.current,
         )
@@ -192,8 +197,12 @@ class ClusterManager:
             what = "keys moved" if spec is not None and has_keys(spec) else "moved"
             why = REASONS[move.reason].format(move.source)
             self._log(f"{what} here from node {move.source}: {why}", move.address)
+        self._history.board_received(board.jobs)
         for address in filter(self.singleton_of, self._jobs.ran_elsewhere(board)):
             self._supervisors.child(address).forget_failure()
+            run = board.runs[address]
+            if (member := board.members.get(run.session)) and not member.records_jobs:
+                self._history.ran_unrecorded(address, member.node, 60.0 * run.minute)
         for address in self._jobs.granted(board):
             self._run_job(address)
         for request in [request for request in self._by_hand if request.is_claimed]:
@@ -207,6 +216,7 @@ class ClusterManager:
     def deadline_near(self, seconds_left: float) -> None:
         """Lets the singletons shut down before the kernel kills them."""
         self._placement.is_expiring = True
+        self._history.lease_ending()
         if self._busy():
             self._log(f"the lease ends in {seconds_left:.1f} s; stopping this node's singletons")
         self._reconcile()
@@ -286,6 +296,7 @@ class ClusterManager:
             return
         self._has_lease = False
         self._leases_lost += 1
+        self._history.lease_ending()
         self._placement.lease_lost()
         self._update_routes()
         for address in self._busy():

@@ -20,6 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from otp.cluster.board import Board, Claim, Member, Run, home, is_renewal
+from otp.core.jobs import JobRecord, merged
 
 RENEW: Final = 0.1
 """The interval of renewals, as a share of the lease."""
@@ -100,6 +101,7 @@ class Rule:
         self._check_peers(board, claim)
         # `last_board` keeps the fence growing, and jobs from repeating, after a loss of data.
         version = max(board.version, self._last_board.version) + 1
+        runs = self._runs(board, claim)
         own = replace(
             self._member,
             wants=claim.wants,
@@ -107,12 +109,14 @@ class Rule:
             resigned=claim.resigned,
             report=claim.report,
             beat=version,
+            records_jobs=claim.jobs is not None and bool(runs),
         )
         proposal = Board(
             id=board.id or self._session,
             version=version,
             members={**others, self._session: own},
-            runs=self._runs(board, claim),
+            runs=runs,
+            jobs=_jobs(board, claim),
         )
         if is_renewal(board, proposal) and not self._must_write(now):
             return None
@@ -224,6 +228,16 @@ class Rule:
         runs.update(claim.runs)
         newest = sorted(runs, key=lambda path: (runs[path].minute, path))[-RUNS_MAX:]
         return {path: runs[path] for path in newest}
+
+
+def _jobs(board: Board, claim: Claim) -> dict[str, JobRecord]:
+    if not claim.jobs:
+        return board.jobs
+    jobs = dict(board.jobs)
+    for path, record in claim.jobs.items():
+        jobs[path] = merged(jobs.get(path, record), record)
+    newest = sorted(jobs, key=lambda path: (max(jobs[path].last.started, jobs[path].since), path))
+    return {path: jobs[path] for path in newest[-RUNS_MAX:]}
 
 
 def _conflicts(own: Member, others: dict[str, Member]) -> dict[str, str]:

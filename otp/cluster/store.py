@@ -103,10 +103,12 @@ class BoardStore:
 
 def _encode(stored: Json, old: Board, new: Board) -> Json:
     encoded: dict[str, Any] = stored | msgspec.to_builtins(new)
-    for field in ("members", "runs"):
+    for field in ("members", "runs", "jobs"):
         for key, value in getattr(new, field).items():
             if value == getattr(old, field).get(key):
                 encoded[field][key] = stored[field][key]
+    if not new.jobs:
+        del encoded["jobs"]
     return encoded
 
 

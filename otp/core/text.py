@@ -183,12 +183,12 @@ def _host(text: str) -> str:
 
 
 _INT_MAX = 2**53  # a float cannot hold larger numbers exactly
-_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
-_DURATION = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,12})?)(ms|s|m|h)?")
+_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
+_DURATION = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,12})?)(ms|s|m|h|d)?")
 
 
 def parse_duration(text: str) -> float:
-    """Converts "5s", "200ms", "1.5m", "1h" or "5" to seconds. Raises ValueError."""
+    """Converts "5s", "200ms", "1.5m", "1h", "2d" or "5" to seconds. Raises ValueError."""
     match = _DURATION.fullmatch(text)
     if not match:
         raise ValueError(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -10,15 +11,18 @@ from msgspec.structs import replace
 from otp.core.cluster import ClusterView
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor
+from otp.core.reports import Report, RunSkipped
 from otp.core.requests import Conditions
 from otp.core.system.kill_switch import Guard
 from otp.node.mailroom import MailroomManager
 from otp.node.requests import RequestHandler
 from otp.releases.folders import NodeFolder
 from otp.supervisor.calls import Respond
+from otp.supervisor.job_history import JobHistory
 from otp.supervisor.kept import KeptStopped
 from otp.supervisor.observers import TreeObserver
 from otp.supervisor.spawner import ChildProcess, Spawner, SpawnListener
+from otp.supervisor.state_file import StateFile
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.supervisor.upcoming import close_unused_ports
 from otp.updates.queue import UpdateQueue
@@ -69,6 +73,8 @@ class Parts:
         new_mailroom: Callable[[Spawner, SupervisorRunner], MailroomManager],
         new_releases: Callable[..., ReleaseManager | None] = _release_manager,
         kept: KeptStopped | None = None,
+        jobs_file: StateFile | None = None,
+        wall_clock: Callable[[], float] = time.time,
         **cluster_options: Any,
     ) -> None:
         self._node = node
@@ -92,6 +98,10 @@ class Parts:
             supervisors.generated = GeneratedSources(
                 releases, reactor, spawner, tree=config.root, resume=supervisors.start_late
             )
+        self.jobs = supervisors.runs = JobHistory(
+            supervisors, spawner, jobs_file or StateFile("jobs"), wall_clock
+        )
+        self.jobs.tree_declared()
         self.mailroom = mailroom = new_mailroom(spawner, supervisors)
         self.updates = UpdateQueue(
             spawner,
@@ -108,6 +118,7 @@ class Parts:
             self.updates,
             cluster_view=self._cluster_view,
             conditions=self._conditions,
+            jobs=self.jobs,
             stop=node.stop_and_respond,
         )
         self.cluster: ClusterManager | None = None
@@ -119,10 +130,18 @@ class Parts:
                 supervisors,
                 routes=mailroom.singletons,
                 ask=self.handler.ask,
-                report=node.report,
+                report=self.report,
+                history=self.jobs,
+                wall_clock=wall_clock,
                 **cluster_options,
             )
             mailroom.singletons.may_start_key = self.cluster.may_start
+
+    def report(self, report: Report) -> None:
+        """Takes the reports of the parts that start scheduled jobs."""
+        if isinstance(report, RunSkipped):
+            self.jobs.skipped(report)
+        self._node.report(report)
 
     def _is_declared(self, address: str) -> bool:
         return self.supervisors.declared_at(address) is not None

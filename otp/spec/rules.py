@@ -56,7 +56,7 @@ TEXTS: Schema = {"type": ["string", "number", "boolean"]}
 DURATION: Schema = {
     "anyOf": [
         {"type": "number", "minimum": 0},
-        {"type": "string", "pattern": r"^[0-9]{1,12}(\.[0-9]{1,12})?(ms|s|m|h)?$"},
+        {"type": "string", "pattern": r"^[0-9]{1,12}(\.[0-9]{1,12})?(ms|s|m|h|d)?$"},
         VARIABLE,
     ]
 }

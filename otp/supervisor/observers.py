@@ -33,6 +33,18 @@ class TreeObserver(Protocol):
         """Comes before the supervisor of the process handles the exit."""
 
 
+class RunObserver(Protocol):
+    """Follows the processes of the user's tree, to record the runs of jobs: see `JobHistory`."""
+
+    def tree_declared(self) -> None:
+        """The declared tree is new, or has changed."""
+
+    def spawned(self, process: ChildProcess) -> None:
+        """Also comes for a spawn that has failed. `exited` always follows."""
+
+    def exited(self, process: ChildProcess, reason: Reason) -> None: ...
+
+
 class Singletons(Protocol):
     """Decides which singletons may run on a node with `cluster`: see `ClusterManager`."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
-from functools import partial
 
 from otp.core.frames import Failure
 from otp.core.reactor import Reactor
@@ -76,6 +75,7 @@ class Schedules:
         self._report = report
         self._last_runs = last_runs
         self._checked = _minute()
+        self._pending: set[str] = set()  # jobs with `missed: run` whose run is about to start
 
     def start(self) -> None:
         """Waits for the next full minute, and goes on until the node exits."""
@@ -96,8 +96,7 @@ class Schedules:
                     continue  # see `otp.cluster.jobs`
                 if child.missed == "run":
                     if self._last_runs.is_due(address, child, now) and supervisor.has_started:
-                        run = partial(self._run_soon, supervisor, child)
-                        self._last_runs.add(address, child, now, run)
+                        self._catch_up(supervisor, child, now)
                 elif (
                     0 < jump <= CLOCK_JUMP_MINUTES_MAX
                     and next_run(child.schedule, child.timezone, before) <= now
@@ -109,14 +108,40 @@ class Schedules:
         """Runs a job now, or within its `random_delay`."""
 
         def run() -> None:
-            scheduled = {each.id for each in supervisor.scheduled()}
-            if child.id in scheduled and not supervisor._machine.exited:
+            if _is_scheduled(supervisor, child):
                 run_job(self._supervisors, supervisor, child.id, self._report)
 
+        self._after_delay(child, run)
+
+    def _catch_up(self, supervisor: RunningSupervisor, child: WireChild, due: int) -> None:
+        """Runs a job with `missed: run`. It is recorded after its delay, so a stop loses no run."""
+        address = supervisor.address_of(child.id)
+
+        def record() -> None:
+            if _is_scheduled(supervisor, child) and not supervisor.is_stopping:
+                self._last_runs.add(address, child, max(due, _minute()), run)
+            else:
+                self._pending.remove(address)
+
+        def run() -> None:
+            self._pending.remove(address)
+            if _is_scheduled(supervisor, child):
+                run_job(self._supervisors, supervisor, child.id, self._report)
+
+        if address not in self._pending:
+            self._pending.add(address)
+            self._after_delay(child, record)
+
+    def _after_delay(self, child: WireChild, action: Callable[[], None]) -> None:
         if child.random_delay:
-            self._reactor.after(child.random_delay * random.random(), run)
+            self._reactor.after(child.random_delay * random.random(), action)
         else:
-            run()
+            action()
+
+
+def _is_scheduled(supervisor: RunningSupervisor, child: WireChild) -> bool:
+    ids = {each.id for each in supervisor.scheduled()}
+    return child.id in ids and not supervisor._machine.exited
 
 
 def run_job(

@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from otp.core.cluster import ClusterView
+from otp.core.jobs import JobsView
 from otp.core.paths import is_within
 from otp.core.requests import (
     CallStats,
@@ -38,6 +39,8 @@ CATCH_UP_SECONDS = 15.0
 """A new worker has this long to shrink the queue that grew while its predecessor drained."""
 COMPARE_SECONDS = 30.0
 """How often `otp top`, the dashboard and the metrics have the node read the project's files."""
+SKIPS_MIN = 3
+"""This many skipped runs in a row get a note."""
 MIXED_NAMES_MAX = 3
 """How many children a warning about mixed releases names."""
 
@@ -75,6 +78,7 @@ class Facts(msgspec.Struct, frozen=True):
     """Like `store_errors`, for classes that do not fit their data."""
     cluster: ClusterView | None = None
     conditions: Conditions = Conditions()
+    jobs: JobsView = JobsView()
 
 
 class LastComparison:
@@ -238,9 +242,34 @@ def _roughly(seconds: float) -> str:
 
 
 def _failed_jobs(facts: Facts) -> Findings:
-    for row in filter(has_failed_run, facts.rows):
+    rows = [*filter(has_failed_run, facts.rows)]
+    for row in rows:
         text = f"its last run failed ({one_line(row.last_exit)}); see `otp logs {row.path}`"
         yield row.path, row.failing_since, text
+    for path, run in facts.jobs.failures.items():
+        if all(row.path != path for row in rows):
+            text = f"its last run failed on node {run.node} ({run.result})"
+            yield path, run.ended, f"{text}; see `otp logs {path}` there"
+
+
+def _overdue_jobs(facts: Facts) -> Findings:
+    for job in facts.jobs.jobs:
+        if job.overdue_since is not None and job.success_within:
+            age = _roughly(facts.now - job.overdue_since + job.success_within)
+            text = f"no run has succeeded for {age} (success_within)"
+            yield job.path, job.overdue_since, f"{text}; see `otp jobs` and `otp logs {job.path}`"
+
+
+def _skipped_runs(facts: Facts) -> Findings:
+    for path, (count, why) in facts.jobs.skips.items():
+        if count >= SKIPS_MIN:
+            yield path, 0.0, f"{count} runs in a row were skipped ({why}); see `otp jobs`"
+
+
+def _unsaved_jobs(facts: Facts) -> Findings:
+    if error := facts.jobs.save_error:
+        text = f"a restart would forget when the jobs last succeeded: {error}"
+        yield root_path(facts.rows), 0.0, f"{text}; make that folder writable, or free some space"
 
 
 def noun_for(info: UpdateInfo) -> str:
@@ -475,6 +504,9 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     ),
     "mixed_versions": _mixed_versions,
     "failed_job": _failed_jobs,
+    "overdue_job": _overdue_jobs,
+    "unsaved_jobs": _unsaved_jobs,
+    "skipped_runs": _skipped_runs,
     "failed_update": _failed_updates,
     "mixed_releases": _mixed_releases,
     "undeployed_code": _undeployed_code,
@@ -498,6 +530,7 @@ LEVELS: dict[str, Literal["with_alerts", "note"]] = {
     "certificate/renewal": "with_alerts",
     "invalid_tree": "with_alerts",
     "dropped_logs": "with_alerts",
+    "skipped_runs": "note",
     "changed_tree": "note",
     "changed_option": "note",
 }

@@ -8,6 +8,7 @@ import msgspec
 
 from otp.client.control.view import release_text, span, uptime
 from otp.core.cluster import ClusterView
+from otp.core.jobs import JobsView
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -73,6 +74,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     certificates: Certificates = Certificates()
     cluster: ClusterView | None = None
     conditions: Conditions = Conditions()
+    jobs: JobsView = JobsView()
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
@@ -89,6 +91,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
             self.certificates,
             cluster=self.cluster,
             conditions=self.conditions,
+            jobs=self.jobs,
         )
         return judge(facts)
 

@@ -15,6 +15,7 @@ from otp.client.control.selection import Selection, find_all
 from otp.client.control.tree_file import tree_conditions
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
+from otp.core.jobs import JobsView
 from otp.core.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
@@ -23,6 +24,7 @@ from otp.core.requests import (
     GetCallStats,
     GetCertificates,
     GetConditions,
+    GetJobs,
     Metric,
     NodeInfo,
     ProcessInfo,
@@ -91,6 +93,7 @@ def status(
     calls = call_stats(control)
     tls = certificates_of(control)
     conditions = conditions_of(control)
+    history = jobs_of(control)
     now = time.time()
     durable = []
     has_all_shards = True
@@ -110,7 +113,7 @@ def status(
         problems.append(store_errors.get(path, ""))
         durable += [{"path": path, "problem": problem} for problem in problems if problem]
     down = [*filter(is_down, rows)]
-    failed_jobs = [*filter(has_failed_run, rows)]
+    failed_jobs = [row for row in rows if has_failed_run(row) or row.path in history.failures]
     all_updates = list_updates(control, ANSWER_SECONDS_MAX)
     is_updating = not all(info.has_ended for info in all_updates)
     of_file = tree_conditions(control, started=everything[0].started, is_updating=is_updating)
@@ -129,12 +132,17 @@ def status(
         mismatches=mismatches,
         cluster=cluster,
         conditions=conditions,
+        jobs=history,
     )
     wanted = [row.path for row in named]
     warnings, doubts, remarks = (concerning(found, wanted) for found in assess(facts))
+    # A job below a supervisor that is a standby has a warning, but no row.
+    has_failed_job = failed_jobs or any(
+        one.kind == "failed_job" and one.path in history.failures for one in warnings
+    )
     notes = [releases.note] if releases.note else []
     return Status(
-        ok=has_all_shards and not (down or (jobs and failed_jobs)),
+        ok=has_all_shards and not (down or (jobs and has_failed_job)),
         at=now,
         named=named,
         down=down,
@@ -172,6 +180,15 @@ def certificates_of(control: ControlConnection) -> Certificates:
     except Undecodable:  # the node is too old to watch them
         return Certificates()
     return certificates
+
+
+def jobs_of(control: ControlConnection) -> JobsView:
+    """Returns what the node knows about its jobs. Raises OtpError."""
+    try:
+        view: JobsView = control.ask(GetJobs(), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:  # the node is too old to record runs
+        return JobsView()
+    return view
 
 
 def concerning(warnings: list[NodeWarning], paths: Sequence[str]) -> list[NodeWarning]:

@@ -9,7 +9,7 @@ from contextlib import closing
 from otp.client.control.cluster import cluster_of
 from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, UpdateDisplay, Usage
-from otp.client.control.status import call_stats, certificates_of, conditions_of
+from otp.client.control.status import call_stats, certificates_of, conditions_of, jobs_of
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
@@ -99,6 +99,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
         certificates=certificates_of(control),
         cluster=cluster_of(control),
         conditions=conditions_of(control),
+        jobs=jobs_of(control),
     )
 
 

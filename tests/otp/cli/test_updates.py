@@ -731,3 +731,14 @@ def test_a_failed_job_has_a_line_until_its_next_good_run(site):
         plain, with_jobs = site.otp("status"), site.otp("status", "--jobs")
         assert (plain.stdout, plain.returncode, with_jobs.returncode) == (text, 0, code)
         (site.folder / "space").touch()
+
+
+def test_otp_jobs_shows_a_run_that_has_timed_out(site):
+    limits = {"run_timeout": "50ms", "success_within": "2d"}
+    site.start({"id": "backup", "command": ["sleep", "600"], "schedule": "0 0 29 2 *", **limits})
+    with site.node.expect((otp.ChildExited, otp.ChildStartFailed), "shop/backup"):
+        site.otp("start", "backup")
+    (job,) = json.loads(site.otp("jobs", "--json").stdout)
+    assert (job["result"], job["last_success"], job["success_within"]) == ("failed", None, 172800)
+    assert "(run_timeout)" in job["reason"] and job["reason"] in site.otp("jobs").stdout
+    assert site.otp("status", "--jobs").returncode == 3

@@ -12,7 +12,15 @@ from otp.core.text import SHOWN_CHARS_MAX, did_you_mean, format_value, parse_dur
 
 @pytest.mark.parametrize(
     ("text", "expected"),
-    [("5s", 5.0), ("200ms", 0.2), ("1m", 60.0), ("1.5h", 5400.0), ("7", 7.0), ("0s", 0.0)],
+    [
+        ("5s", 5.0),
+        ("200ms", 0.2),
+        ("1m", 60.0),
+        ("1.5h", 5400.0),
+        ("7", 7.0),
+        ("0s", 0.0),
+        ("2d", 172800.0),
+    ],
 )
 def test_durations_have_units(text: str, expected: float) -> None:
     assert parse_duration(text) == pytest.approx(expected)

@@ -181,3 +181,20 @@ def test_the_jobs_of_singletons_are_left_to_the_cluster(monkeypatch: pytest.Monk
     assert world.at(11, 55)
     monkeypatch.setattr(world, "singletons", SimpleNamespace(singleton_of=lambda address: address))
     assert world.at(11, 56) == []
+
+
+def test_one_missed_run_is_pending_and_is_recorded_when_it_starts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = World(monkeypatch, msgspec.structs.replace(BACKUP, random_delay=600.0))
+    world.at(11, 53)
+    assert world.at(2, 0, day=1) == world.at(2, 1, day=1) == []
+    assert len(world.delayed) == 1
+    world.delayed.clear()  # the node stops during the delay
+    world.start_node()
+    world.at(2, 5, day=1)
+    ((_, run),) = world.delayed
+    run()
+    assert world.started == ["backup"]
+    world.start_node()
+    assert world.at(2, 6, day=1) == [] and len(world.delayed) == 1
