@@ -30,6 +30,7 @@ BENCHMARKS: Final = (
         "releases",
         "durable",
         "singletons",
+        "alerts",
     ),
 )
 OPTIONS: Final = {"durable": ("--skip", "kills")}  # `recovery` has measured these

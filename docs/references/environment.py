@@ -86,6 +86,12 @@ OTP: Final[Tables] = {
         "PYTHONUNBUFFERED": "For programs whose output the node captures: `1`, unless it is "
         "already set. Otherwise, Python's output would be logged late.",
     },
+    "alerts": {
+        "OTP_NODE": "The name of the node.",
+        "OTP_ALERT": "`problem`, `recovery` or `test`.",
+        "OTP_SUBJECT": "A headline with the tree, the machine and the node. It contains no text "
+        "from a child.",
+    },
     "on_give_up": {
         "OTP_NODE": "The name of the node.",
         "OTP_PATH": "The path of the supervisor that gave up, or of the child that has to wait.",

@@ -227,6 +227,10 @@ OTP: Final[Mapping[str, str]] = {
             | {otp.client.start_limit:START_SECONDS_MAX seconds}, plus each `start_timeout` or
             `ready` timeout that is longer; `--timeout` overrides it
         one run of `on_give_up` | {otp.node.alarm:SECONDS_MAX seconds}
+        one run of the command of `alerts`
+            | `every`, but between {otp.core.alerts:COMMAND_SECONDS_MIN seconds} and
+            {otp.core.alerts:COMMAND_SECONDS_MAX seconds}
+        problems listed in one alert | {otp.alerts.policy:LINES_MAX}
         a line of output | {otp.telemetry.logger:LINE_BYTES_MAX bytes}, or
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are
             split

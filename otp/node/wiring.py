@@ -75,6 +75,7 @@ class Parts:
         kept: KeptStopped | None = None,
         jobs_file: StateFile | None = None,
         wall_clock: Callable[[], float] = time.time,
+        test_alert: Callable[[Respond], None] | None = None,
         **cluster_options: Any,
     ) -> None:
         self._node = node
@@ -120,6 +121,7 @@ class Parts:
             conditions=self._conditions,
             jobs=self.jobs,
             stop=node.stop_and_respond,
+            test_alert=test_alert,
         )
         self.cluster: ClusterManager | None = None
         if config.cluster is not None:

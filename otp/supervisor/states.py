@@ -129,6 +129,7 @@ def _child_row(
         release=process.release_name if process else "",
         start_method=process.start_method if process else "",
         start_reason=process.start_reason if process else "",
+        skips_runs=id in next_runs and not supervisor.has_started,
     )
     is_stopping = process is not None and (process.stopping or process.is_draining)
     status = state_name(row, is_stopping=is_stopping, by_request=id in supervisor._paused)

@@ -151,6 +151,18 @@ def _condition(kind: str) -> Callable[[Facts], Findings]:
     return rule
 
 
+def _no_tree(facts: Facts) -> Findings:
+    """Such a node has no child that could be down.
+
+    The rows decide this, since the tree may start before a later request is answered.
+    """
+    roots = sum(row.type == "supervisor" and "/" not in row.path for row in facts.rows)
+    own_roots = any(row.type == "mailroom" for row in facts.rows)
+    if facts.rows and facts.rows[0].type == "node" and roots <= own_roots:
+        text = "its tree is not running: the node is still importing the app, or is exiting"
+        yield facts.rows[0].path, 0.0, f"{text}; if this lasts, look for an import that hangs"
+
+
 def _crash_loops(facts: Facts) -> Findings:
     for row in facts.rows:
         if is_in_crash_loop(row, facts.now):
@@ -524,10 +536,14 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "changed_tree": _condition("changed_tree"),
     "changed_option": _condition("changed_option"),
     "dropped_logs": _condition("dropped_logs"),
+    "no_tree": _no_tree,
+    "failed_ping": _condition("failed_ping"),
+    "failed_alert": _condition("failed_alert"),
 }
 LEVELS: dict[str, Literal["with_alerts", "note"]] = {
     "etcd_member/cluster": "with_alerts",
     "certificate/renewal": "with_alerts",
+    "no_tree": "with_alerts",
     "invalid_tree": "with_alerts",
     "dropped_logs": "with_alerts",
     "skipped_runs": "note",

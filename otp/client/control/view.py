@@ -146,6 +146,8 @@ def state_text(row: ProcessInfo, now: float) -> str:
     """The state of a process in words, with the time until its restart or its next run."""
     state = state_of(row)
     if state is STATES["scheduled"]:
+        if row.skips_runs:
+            return "no runs until siblings start"
         return f"next run in {span(row.next_start - now)}"
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"

@@ -1,0 +1,165 @@
+"""Sends a ping, and runs the command of `alerts`. Each returns its error, or "".
+
+No error may contain the URL: whoever knows it can silence the monitor. Neither needs the disk,
+which may be full.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import select
+import signal
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Final, NoReturn
+
+from otp.core.importer import without_python_path
+from otp.core.system.linux import children, create_memory_file, kill_all_below, reaped
+from otp.core.text import is_web_url, one_line
+from otp.core.tree import AlertConfig
+
+PING_SECONDS_MAX: Final = 10.0
+URL_BYTES_MAX: Final = 8192
+ERROR_BYTES_MAX: Final = 65536
+"""How much of the command's stderr is kept. An error shows only the start of it."""
+KILL_SECONDS_MAX: Final = 1.0
+POLL_SECONDS: Final = 0.02
+_UNKNOWN_CHECK: Final = b"OK (not found)"
+"""What Healthchecks answers, with status 200, to an unknown UUID."""
+
+
+class _OutOfTime(BaseException):
+    """Not an OSError, since `socket` would then try the host's next address."""
+
+
+@contextmanager
+def _time_limit(seconds: float) -> Iterator[None]:
+    """Raises _OutOfTime. A socket's timeout would not stop a server that answers byte by byte."""
+
+    def expire(*_: object) -> NoReturn:
+        raise _OutOfTime
+
+    before = signal.signal(signal.SIGALRM, expire)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+class _NoRedirects(urllib.request.HTTPRedirectHandler):
+    def redirect_request(self, *arguments: object) -> None:
+        """A redirect to a login page would look like a success."""
+
+
+def ping(config: AlertConfig, seconds: float) -> str:
+    """Sends one GET request to the monitor. Only for the main thread."""
+    try:
+        with _time_limit(seconds):
+            return _request(config)
+    except _OutOfTime:
+        return f"no answer within {seconds:g} s"
+    except urllib.error.HTTPError as error:
+        error.close()
+        return f"HTTP status {error.code}"
+    except Exception as error:  # its text may quote the URL
+        cause = error.reason if isinstance(error, urllib.error.URLError) else error
+        # For TLS, `reason` is a word such as CERTIFICATE_VERIFY_FAILED; `strerror` has the host.
+        known = getattr(cause, "reason", None) or getattr(cause, "strerror", None)
+        return str(known or type(cause).__name__)
+
+
+def _request(config: AlertConfig) -> str:
+    url = config.ping
+    if config.ping_file:
+        try:
+            with open(config.ping_file, "rb") as file:
+                url = file.read(URL_BYTES_MAX).decode(errors="replace").strip()
+        except OSError as error:
+            return f"cannot read {config.ping_file}: {error.strerror}"
+        if not is_web_url(url):
+            return f"{config.ping_file} must contain only a URL of the form https://HOST/PATH"
+    request = urllib.request.Request(url, headers={"User-Agent": "otp"})
+    with urllib.request.build_opener(_NoRedirects).open(request) as reply:
+        is_unknown = reply.read(len(_UNKNOWN_CHECK)) == _UNKNOWN_CHECK
+    return "the monitor has no check with this URL" if is_unknown else ""
+
+
+class Command:
+    """Runs the command, for at most `seconds`. This process must be a subreaper.
+
+    `mail` leaves a process behind that sends the email, so such processes get the same time.
+    """
+
+    def __init__(self, words: Sequence[str], seconds: float) -> None:
+        self._words = words
+        self._seconds = seconds
+        self._deadline = 0.0
+        self._pipes = ExitStack()  # they stay open for those processes
+
+    def run(self, text: str, variables: Mapping[str, str]) -> str:
+        """Runs the command with `text` on its stdin."""
+        self.end_leftovers(wait=True)
+        self._deadline = time.monotonic() + self._seconds
+        try:
+            with open(create_memory_file("otp-alert"), "w+b") as stdin:
+                stdin.write(text.encode(errors="replace"))
+                stdin.seek(0)
+                process = subprocess.Popen(
+                    self._words,
+                    stdin=stdin,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.PIPE,
+                    env={**without_python_path(os.environ), **variables},
+                )
+        except OSError as error:
+            return f"cannot run {_without_urls(self._words[0])}: {error.strerror}"
+        assert process.stderr is not None
+        errors = self._errors_of(process, self._pipes.enter_context(process.stderr).fileno())
+        if process.returncode is None:
+            process.kill()
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(KILL_SECONDS_MAX)
+            self.end_leftovers()
+            return f"it was killed after {self._seconds:g} s"
+        if not (code := process.returncode):
+            return ""
+        cause = f"exit code {code}" if code > 0 else f"signal {-code}"
+        said = one_line(_without_urls(errors.decode(errors="replace")))
+        return f"{cause}: {said}" if said else cause
+
+    def _errors_of(self, process: subprocess.Popen[bytes], pipe: int) -> bytes:
+        """Reads stderr until the exit or the deadline. The end of the pipe may come much later."""
+        errors = b""
+        poll = select.poll()
+        poll.register(pipe, select.POLLIN)
+        while True:
+            is_over = process.poll() is not None or time.monotonic() >= self._deadline
+            if poll.poll(0 if is_over else 1000 * POLL_SECONDS):
+                if not (more := os.read(pipe, ERROR_BYTES_MAX)):
+                    poll.unregister(pipe)
+                errors += more[: ERROR_BYTES_MAX - len(errors)]
+            if is_over:
+                return errors
+
+    def end_leftovers(self, *, wait: bool = False) -> None:
+        """Kills what the last run has left behind, if its time is up. With `wait`, waits for it."""
+        while True:
+            list(reaped())
+            if not children(os.getpid()) or time.monotonic() >= self._deadline:
+                break
+            if not wait:
+                return
+            time.sleep(POLL_SECONDS)
+        kill_all_below(KILL_SECONDS_MAX)
+        self._pipes.close()
+
+
+def _without_urls(text: str) -> str:
+    return re.sub(r"https?://\S+", "URL", text)

@@ -1,0 +1,48 @@
+"""The command `otp test-alert`."""
+
+from __future__ import annotations
+
+import argparse
+
+from otp.cli.command import FAILURE, OK, Command, ask, complain, node_arguments, print_answer
+from otp.core.errors import OtpError, Undecodable
+from otp.core.requests import SendTestAlert
+
+TEST_SECONDS_MAX = 300.0
+"""A test may wait for a running check, then for its own check, command and ping."""
+_LINES = {
+    ("command", "sent"): "the command has run; check that its message arrives",
+    ("ping", "sent"): "the monitor has accepted a ping",
+    (
+        "ping",
+        "skipped",
+    ): "no ping was sent, since not all is well; see `otp status --strict --jobs`",
+}
+
+
+def _test_alert(arguments: argparse.Namespace) -> int:
+    try:
+        result = ask(arguments, SendTestAlert(), timeout=TEST_SECONDS_MAX)
+    except Undecodable:
+        raise OtpError("this node is too old for `alerts`; restart it") from None
+    if result is None:
+        raise OtpError("this node has no `alerts`; add them under `node:`, and restart it")
+    channels = {"command": result.command, "ping": result.ping}
+    is_ok = "sent" in channels.values() and not result.errors
+    lines = [_LINES[item] for item in channels.items() if item in _LINES]
+    errors = [*result.errors.values()]
+    print_answer(arguments, {"ok": is_ok, **channels, "errors": errors}, *lines)
+    return complain(OK if is_ok else FAILURE, *(f"otp test-alert: {text}" for text in errors))
+
+
+TEST_ALERT = Command(
+    arguments=(node_arguments,),
+    run=_test_alert,
+    json="print one JSON object: ok, command, ping, errors",
+    examples="""\
+examples:
+  otp test-alert
+
+The node itself runs the command of `alerts`, with its own user and variables, and pings the monitor
+if all is well. The exit code is 1 if either fails, or if nothing could be sent.""",
+)

@@ -1,0 +1,31 @@
+"""What a node and its alert process share. The answers of that process are `AlertRound`s."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from otp.core.frames import NodeConfig
+from otp.core.tree import AlertConfig
+
+FAILED_PING: Final = "failed_ping"
+FAILED_ALERT: Final = "failed_alert"
+MESSAGE_BYTES_MAX: Final = 256 * 1024
+COMMAND_SECONDS_MIN: Final = 5.0
+COMMAND_SECONDS_MAX: Final = 60.0
+
+
+class AlertTask(msgspec.Struct, frozen=True):
+    """Node to alert process, first. With a `failure`, the process only reports that, and exits.
+
+    `node` has neither the children nor the authkey.
+    """
+
+    node: NodeConfig
+    failure: str = ""
+
+
+def command_seconds(config: AlertConfig) -> float:
+    """Returns how long one run of the command may take."""
+    return min(max(config.every, COMMAND_SECONDS_MIN), COMMAND_SECONDS_MAX)

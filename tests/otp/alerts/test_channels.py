@@ -1,0 +1,42 @@
+"""The ways in which a ping fails. The command is tested on a real node."""
+
+import pytest
+
+from otp.alerts.channels import ping
+from otp.core.tree import AlertConfig
+from tests.otp.alerts.monitor import SECRET
+
+SECONDS = 30
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "error"),
+    [
+        (200, b"OK", ""),
+        (500, b"", "HTTP status 500"),
+        (302, b"", "HTTP status 302"),
+        (200, b"OK (not found)", "the monitor has no check with this URL"),
+    ],
+)
+def test_only_a_plain_success_counts(monitor, status, body, error):
+    monitor.status, monitor.body = status, body
+    assert ping(AlertConfig(monitor.url), SECONDS) == error
+    assert monitor.pings == [f"/{SECRET}"]
+
+
+def test_an_endless_answer_is_cut_off(monitor):
+    monitor.drips = True
+    assert ping(AlertConfig(monitor.url), 0.1) == "no answer within 0.1 s"
+
+
+def test_the_file_is_read_for_each_ping_and_never_quoted(monitor, tmp_path):
+    file = tmp_path / "url"
+    config = AlertConfig(ping_file=str(file))
+    assert "cannot read" in ping(config, SECONDS)
+    for text in (SECRET, f"{monitor.url} x", f"http://127.0.0.1:{SECRET}/"):
+        file.write_text(text)
+        error = ping(config, SECONDS)
+        assert error
+        assert SECRET not in error
+    file.write_text(f"{monitor.url}\n")
+    assert ping(config, SECONDS) == ""
