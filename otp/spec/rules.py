@@ -120,6 +120,12 @@ def command(example: str) -> Rule:
     return Rule(problem, {"type": "array", "items": TEXTS, "minItems": 1})
 
 
+_LIST = command("redis-server, --port, '6390'")
+_LINE: Schema = {"properties": {"split": TEXTS}, "required": ["split"], "maxProperties": 1}
+CHILD_COMMAND = Rule(_LIST, {"anyOf": [_LIST.schema, {"type": "object", **_LINE}]})
+"""In YAML, it can also be `{split: LINE}`, which the loader turns into a list."""
+
+
 def is_text(value: Any) -> bool:
     """Returns whether a value is text without zero bytes, as arguments of programs must be."""
     return isinstance(value, str) and "\0" not in value

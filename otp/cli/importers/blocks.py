@@ -50,6 +50,14 @@ class Script(str):
     __slots__ = ()
 
 
+class CommandLine(list[str]):
+    """The words of a line with variables. In the YAML, it is split after they are replaced."""
+
+    def __init__(self, line: str) -> None:
+        super().__init__(shlex.split(line))
+        self.line = line
+
+
 class Block(msgspec.Struct):
     """A child or supervisor in the YAML output: its fields, the comments above it, its children.
 
@@ -183,6 +191,8 @@ def _field(key: str, value: Any) -> Iterator[str]:
 
 def flow(value: Any) -> str:
     """A value in YAML flow style, on one line."""
+    if isinstance(value, CommandLine):
+        return flow({"split": value.line})
     if isinstance(value, dict):
         return f"{{{', '.join(f'{flow(key)}: {flow(one)}' for key, one in value.items())}}}"
     if isinstance(value, Sequence) and not isinstance(value, str):

@@ -16,9 +16,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from otp.cli.importers.blocks import (
+    OPEN_STDIN,
     RESTARTS,
     TRUE,
+    WATCH,
     Block,
+    CommandLine,
     Ids,
     Imported,
     at_once,
@@ -58,6 +61,8 @@ _SERVERS = ("unix_http_server", "supervisorctl")
 _SECTIONS = ("supervisord", "include")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _VARIABLE = re.compile(r"%\(ENV_([A-Za-z_][A-Za-z0-9_]*)\)s")
+_QUOTED = re.compile(r"""\\[^\0]|'[^']*'|"(?:\\.|[^\\"])*\"""", re.DOTALL)
+"""The parts of a command that `shlex` does not split."""
 NOTE = "Imported from supervisord.conf. `otp logs` shows the children's output."
 
 
@@ -122,6 +127,17 @@ def _programs(group: Mapping[str, str]) -> list[str]:
     return [name.strip() for name in group.get("programs", "").split(",") if name.strip()]
 
 
+def _instead_of_listener(listener: Mapping[str, str]) -> str:
+    """Says what replaces an [eventlistener:x] section."""
+    events = re.findall(r"\w+", listener.get("events", "").upper())
+    ticks = [event for event in events if event.startswith("TICK")]
+    advice = [f"instead of {', '.join(ticks)}, give a child a `schedule`"] if ticks else []
+    if not ticks or ticks != events:
+        which = "the other" if ticks else "these"
+        advice.append(f"a child that runs `otp events -f --json` can receive {which} events")
+    return "; ".join(advice)
+
+
 class _Expansions(dict[str, Any]):
     """Expands `%(ENV_X)s` to `${X}`, unless `environment=` sets X.
 
@@ -184,8 +200,7 @@ class _SupervisordImport:
             elif section in _SERVERS or kind == "rpcinterface":
                 self._warn(section, "ignored: `otp` does not need a server section to reach a node")
             elif kind == "eventlistener" and section not in memmon:
-                text = "ignored: a child that runs `otp events -f --json` can receive these events"
-                self._warn(section, text)
+                self._warn(section, f"ignored: {_instead_of_listener(self._parser[section])}")
             elif kind != "group" and section not in (*_SECTIONS, *memmon):
                 self._warn(section, "ignored: no equivalent in otp")
         if self._number("supervisord", "minprocs", MINPROCS) > MINPROCS:
@@ -352,14 +367,9 @@ class _SupervisordImport:
         default = "%(program_name)s" if count == 1 else "%(program_name)s_%(process_num)02d"
         id = self._expanded(section, "process_name", known, default)
         command = self._expanded(section, "command", known)
-        try:
-            words = shlex.split(command)
-        except ValueError as error:
-            self._warn(section, f"command: {error}; running it in a shell")
-            words = ["sh", "-c", command]
         fields: dict[str, Any] = {
             "id": self._ids.make(id),
-            "command": [*map(with_variables, with_stdin(words))],
+            "command": self._command(section, command),
         }
         for key, field in (("directory", "cwd"), ("user", "user"), ("umask", "umask")):
             # A child inherits folder and umask of supervisord.
@@ -411,6 +421,21 @@ class _SupervisordImport:
             fields["autostart"] = starts
         self._add_logs(section, block, known)
         return block
+
+    def _command(self, section: str, line: str) -> list[str]:
+        """supervisord first replaces variables, and then splits the line with `shlex`."""
+        try:
+            words = shlex.split(line)
+        except ValueError as error:
+            self._warn(section, f"command: {error}; running it in a shell")
+            return [*map(with_variables, with_stdin(["sh", "-c", line]))]
+        if "\0" not in _QUOTED.sub("", line):
+            return [*map(with_variables, with_stdin(words))]
+        # `$${` would be an escape in the tree, so empty quotes separate a `$` from a variable.
+        line = re.sub(rf"{_QUOTED.pattern}|(?<=\$)(?=\x00)", lambda part: part[0] or "''", line)
+        if WATCH.search(line):
+            line = f"""bash -c '{OPEN_STDIN}exec "$@"' bash {line}"""
+        return CommandLine(with_variables(line))
 
     def _add_logs(self, section: str, block: Block, known: Mapping[str, Any]) -> None:
         """Adds the log file, with the limits of its stream."""

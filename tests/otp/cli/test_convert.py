@@ -47,7 +47,7 @@ def test_supervisord_conf_with_include(otp_main: Command, project: Path) -> None
     conf.write_text("[program:a]\ncommand=a %(ENV_X)s\n[include]\nfiles=%(here)s/more/*.conf\n")
     done = otp_main("import", "supervisord.conf")
     assert (done.returncode, done.stderr) == (0, "")
-    assert '[a, "${X}"]' in done.stdout
+    assert '{split: "a ${X}"}' in done.stdout
     assert "- id: b" in done.stdout
 
 

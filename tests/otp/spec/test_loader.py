@@ -207,6 +207,8 @@ def test_the_path_of_an_env_file_is_relative_to_the_yaml_file(tmp_path: Path) ->
             "id: a\nchildren: [{id: b, start: 'c:d', max_restarts: 3}]",
             "f:2:34: 'max_restarts' is not a key of a worker or program; only supervisors",
         ),
+        ("id: a\nchildren: [{id: b, command: {split: c 'd}}]", "f:2:37: cannot split the command"),
+        ("id: a\nchildren: [{id: b, command: {split: [c]}}]", "f:2:37: `split` needs a line"),
         ("id: a\nchildren: [{id: b, command: [c, [d]]}]", "f:2:33: a list is not text"),
         ("id: a\nchildren: [{id: b, command: [c], env: {D: }}]", "f:2:43: the value is missing"),
         (

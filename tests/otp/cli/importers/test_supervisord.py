@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import subprocess
 from typing import Any
 
 import pytest
@@ -69,6 +70,40 @@ def test_variables_of_environment_are_expanded() -> None:
     assert found.command == ("run", "/srv/x", "/srv/x/y", "50%", "off", "/root")
     assert found.cwd == "/srv/x/y"
     assert found.env == {"BASE": "/srv/x", "OWN": "/srv/x/y", "WORDS": "50% off"}
+
+
+@pytest.mark.parametrize(
+    ("line", "value", "words"),
+    [
+        ("run %(ENV_X)s end", "mail  default", ["run", "mail", "default", "end"]),
+        ("run %(ENV_X)s end", "", ["run", "end"]),
+        ("run %(ENV_X)s", "* a$b&c ${Y} #d", ["run", "*", "a$b&c", "${Y}", "#d"]),
+        ("run %(ENV_X)s", r"""-n "a b" c\ d ''""", ["run", "-n", "a b", "c d", ""]),
+        ("run $%(ENV_X)s", "5 each", ["run", "$5", "each"]),
+        ("run -q=%(ENV_X)s,z", "a b", ["run", "-q=a", "b,z"]),
+        ("%(ENV_X)s ${Y}", "nice run", ["nice", "run", "${Y}"]),
+        ("run \"%(ENV_X)s\" '%(ENV_X)s'", "a b", ["run", "a b", "a b"]),
+        ("run \"%(ENV_X)s\" %(ENV_X)s", "a b", ["run", "a b", "a", "b"]),
+    ],
+)  # fmt: skip
+def test_a_command_is_split_after_its_variables_are_replaced(line, value, words) -> None:
+    """The words are those that `get_execv_args` of supervisord 4.2.5 returns."""
+    assert tree(f"[program:p]\ncommand={line}\n", X=value)["p"].command == tuple(words)
+
+
+def test_a_watcher_keeps_its_stdin_and_its_words() -> None:
+    command = tree("[program:p]\ncommand=echo --watch %(ENV_X)s\n", X="'a  b' *")["p"].command
+    assert subprocess.check_output(command, text=True) == "--watch a  b *\n"
+
+
+@pytest.mark.parametrize(
+    ("events", "wanted"),
+    [("TICK_60", (True, False)), ("PROCESS_STATE", (False, True)), ("TICK_5,EVENT", (True, True))],
+)
+def test_a_listener_for_ticks_is_a_schedule(events, wanted) -> None:
+    text = f"[program:p]\ncommand=x\n[eventlistener:e]\ncommand=y\nevents={events}\n"
+    (warning,) = imported(text).warnings
+    assert ("`schedule`" in warning, "otp events" in warning) == wanted
 
 
 def test_here_is_the_folder_of_each_file() -> None:
