@@ -137,6 +137,7 @@ def unit(
         env_file=arguments.env_file or "",
         node_name=tree.node_name or arguments.name or NodeOptions().name,
         used_paths=(*tree.used_paths, *(absolute(os.path.dirname(each)) for each in found)),
+        optional_volumes=tuple(map(os.path.realpath, arguments.optional_volume)),
         # The pid stays right if the node's name or `run_dir` changes in the file.
         reload_command=(*otp, "reload", *file, "--timeout", str(RELOAD_SECONDS_MAX), "--pid"),
     )
@@ -188,7 +189,12 @@ def systemd_variables(text: str) -> dict[str, str]:
     }
 
 
-_CALL = re.compile(r"(?:^|[;&|(\n])\s*(?:exec\s+|\w+=\S*\s+)*([\w.+-]+)(?=\s|$)")
+_CALL = re.compile(
+    r"""(?:^|[;&|\n]|(?<!\()\(|=`)\s*                              # `((` begins a calculation
+        (?:exec\s+|\w+=(?:'[^']*'|"[^"(`]*"|[^\s'"(`])*\s+)*   # `x=$(` and "x=`" begin a command
+        ([\w.+-]+)(?=\s|$)""",
+    re.VERBOSE,
+)
 """A program in a line of a shell."""
 
 
@@ -297,8 +303,12 @@ def _install(arguments: argparse.Namespace) -> None:
     service = unit(arguments, tree, name=name, path=path, user=user)
     if account is not None:
         complain(OK, *_conflicts(service, tree, account, absolute(arguments.file)))
+    text = service.text()
+    if volumes := ", ".join(service.required_volumes()):
+        advice = "if the tree can run without one, add --optional-volume PATH"
+        complain(OK, f"otp: the service only starts with these volumes: {volumes}; {advice}")
     if arguments.print:
-        print_lines(service.text().rstrip())
+        print_lines(text.rstrip())
         return
     advice = "choose another --name"
     file = service.write(
@@ -321,6 +331,8 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--run-as", metavar="USER", help=text)
     text = "file of KEY=VALUE lines that sets the node's environment"
     parser.add_argument("--env-file", metavar="FILE", help=text)
+    text = "start the service even if the volume at this mount point is missing; can be repeated"
+    parser.add_argument("--optional-volume", metavar="PATH", action="append", default=[], help=text)
     text = "overwrite an existing otp unit that runs a different file"
     parser.add_argument("--force", action="store_true", help=text)
     parser.add_argument("--print", action="store_true", help="print the unit instead of writing it")

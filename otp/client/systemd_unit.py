@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from otp.client.other_user import find_account
-from otp.client.volumes import mount_points, required_paths
+from otp.client.volumes import mount_points, mount_unit, required_paths
 from otp.core.errors import OtpError
 from otp.core.system.files import PUBLIC, make_folder, write_file
 from otp.spec.tree import ChildSpec, Supervisor
@@ -45,6 +45,7 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
     - system_user: the user of a unit of the system. Without one, the unit belongs to this user
     - stop_seconds: how long the tree may take to stop
     - used_paths: the files and folders whose volumes it waits for
+    - optional_volumes: the mount points among those volumes without which it starts, too
     - reload_command: applies a changed file. The node's pid is appended to it
     """
 
@@ -58,14 +59,39 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
     env_file: str = ""
     node_name: str = ""
     used_paths: tuple[str, ...] = ()
+    optional_volumes: tuple[str, ...] = ()
     reload_command: tuple[str, ...] = ()
+
+    def required_volumes(self) -> list[str]:
+        """Returns the mount points without which it does not start, except for /."""
+        return mount_points(self._required_paths(), noauto=bool(self.system_user))
+
+    def _own_paths(self) -> list[str]:
+        return [*filter(os.path.isabs, (self.folder, self.env_file, *self.command))]
+
+    def _required_paths(self) -> list[str]:
+        return required_paths([*self._own_paths(), *self.used_paths], self.optional_volumes)
+
+    def _wanted_volumes(self) -> list[str]:
+        """Returns the optional volumes, and those inside them. Raises OtpError for a wrong one."""
+        own = mount_points(required_paths(self._own_paths()), noauto=True)
+        used = mount_points(required_paths(self.used_paths), noauto=True)
+        for volume in self.optional_volumes:
+            problem = f"{volume} cannot be an optional volume"
+            if volume == "/" or volume in own:
+                raise OtpError(f"{problem}: the node needs its own files there in order to start")
+            if volume not in used:
+                choices = ", ".join(other for other in used if other not in own)
+                advice = f"use one of {choices}" if choices else "mount it, or add it to /etc/fstab"
+                raise OtpError(f"{problem}: it is not a mount point that the tree uses; {advice}")
+        return [path for path in used if any(map(Path(path).is_relative_to, self.optional_volumes))]
 
     def text(self) -> str:
         """Returns the content of its file. Raises OtpError for a value that it cannot hold."""
         seconds = self.stop_seconds + STOP_MARGIN_SECONDS
         system = bool(self.system_user)
-        own_paths = filter(os.path.isabs, (self.folder, self.env_file, *self.command))
-        required = required_paths([*own_paths, *self.used_paths])
+        wanted = " ".join(map(mount_unit, self._wanted_volumes()))
+        required = self._required_paths()
         reload = f"ExecReload={' '.join(map(_quote, self.reload_command))} $MAINPID"
         lines = [
             MARK,
@@ -74,6 +100,8 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
             # The manager of a user does not know this target.
             *(f"{key}=network-online.target" for key in ("After", "Wants") if system),
             *(f"RequiresMountsFor={_quote_path(path)}" for path in required),
+            # `WantsMountsFor=` needs systemd 256. The manager of a user cannot mount anything.
+            *(f"{key}={wanted}" for key in ("After", "Wants") if system and wanted),
             # Else five quick failures, such as of a full disk, are the last.
             "StartLimitIntervalSec=0",
             *([f"{NODE_NAME_KEY}={_verbatim(self.node_name)}"] if self.node_name else []),

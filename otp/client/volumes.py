@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -47,10 +47,11 @@ def used_paths(spec: object) -> Iterator[str]:
             yield absolute(str(value))
 
 
-def required_paths(paths: Iterable[str]) -> list[str]:
+def required_paths(paths: Iterable[str], optional: Collection[str] = ()) -> list[str]:
     """Returns the values of `RequiresMountsFor=` that cover these absolute paths.
 
-    systemd waits for all parents of a path, but does not follow symlinks.
+    systemd waits for all parents of a path, but does not follow symlinks. A path on one of the
+    `optional` volumes is cut off above that volume.
     """
     found = set()
     for given in paths:
@@ -59,26 +60,37 @@ def required_paths(paths: Iterable[str]) -> list[str]:
         for path in (os.path.normpath(given), os.path.realpath(given)):
             # The setting has no escapes for characters such as a line break.
             parts = (Path(path), *Path(path).parents)
-            found.add(next(part for part in parts if str(part).isprintable()))
+            required = (part for part in parts if not any(map(part.is_relative_to, optional)))
+            found.add(next(part for part in required if str(part).isprintable()))
     parents = {parent for path in found for parent in path.parents}
     return sorted(map(str, found - parents))
 
 
-def mount_points(paths: Iterable[str]) -> list[str]:
-    """Returns the mount points above these paths, except for / and file systems in RAM."""
+def mount_points(paths: Iterable[str], *, noauto: bool = False) -> list[str]:
+    """Returns the mount points above these paths, except for / and file systems in RAM.
+
+    With `noauto`, they include those that are only mounted when a unit or a user asks for them.
+    """
     folders = {str(folder) for path in map(Path, paths) for folder in (path, *path.parents)}
     found: set[str] = set()
     for table in MOUNT_TABLES:
         with suppress(OSError):
-            found.update(_volumes_in(os.fsdecode(Path(table).read_bytes())))
+            found.update(_volumes_in(os.fsdecode(Path(table).read_bytes()), noauto=noauto))
     return sorted(found & folders - {"/"})
 
 
-def _volumes_in(table: str) -> Iterator[str]:
+def mount_unit(mount_point: str) -> str:
+    """Returns the name of a volume's unit, as `systemd-escape --path --suffix=mount` does."""
+    path = os.fsencode(mount_point.strip("/"))
+    name = re.sub(rb"^\.|[^\w:./]", lambda byte: b"\\x%02x" % byte[0][0], path)
+    return f"{name.decode().replace('/', '-')}.mount"
+
+
+def _volumes_in(table: str, *, noauto: bool) -> Iterator[str]:
     for line in table.splitlines():
         match line.split():
             case [source, target, kind, *rest] if not source.startswith("#"):
                 options = rest[0].split(",") if rest else []
-                if kind not in ("tmpfs", "ramfs") and "noauto" not in options:
+                if kind not in ("tmpfs", "ramfs") and (noauto or "noauto" not in options):
                     path = re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), target)
                     yield os.path.normpath(path)

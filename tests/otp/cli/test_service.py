@@ -19,15 +19,21 @@ import msgspec
 import pytest
 
 import otp
-from otp.cli.service import systemd_variables
+from otp.cli.service import programs, systemd_variables
 from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
-from otp.client.volumes import used_paths
+from otp.client.volumes import mount_unit, used_paths
 from tests.otp.programs import SECONDS_MAX, Command
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
 ODD_NAME = '50% $HOME "tree".yaml'
 GENERATOR = Path("/usr/lib/systemd/user-environment-generators/30-systemd-environment-d-generator")
 """A program of systemd that reads files in the format of `EnvironmentFile`, and prints them."""
+
+
+@pytest.fixture(autouse=True)
+def no_volumes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The command lists volumes, and those of this machine must not matter."""
+    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [])
 
 
 @pytest.fixture
@@ -332,6 +338,68 @@ def test_a_unit_waits_for_its_volumes(
     assert [shlex.split(line)[1] for line in values(text, "ExecStartPre")] == ["/mnt/my disk"]
     (tmp_path / "shop.service").write_text(text)
     verify(tmp_path / "shop.service", user=True)
+
+
+@pytest.fixture
+def install_with_volumes(otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Prints the unit of a tree that has data on one volume, and backups on another."""
+    (tmp_path / "fstab").write_text(
+        f"a /mnt/my-nas nfs noauto\nb /mnt/data ext4 nofail\nc {tmp_path} ext4 rw\n"
+        "d /mnt/my-nas/old nfs rw\n"
+    )
+    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
+    (tmp_path / "backups").symlink_to("/mnt/my-nas/old/backups")
+    children = "{id: a, command: [sh], cwd: /mnt/data/a}, {id: b, command: [sh], cwd: backups}"
+    (tmp_path / "tree.yaml").write_text(f"id: shop\nchildren: [{children}]")
+    return lambda *words: otp_main("install-service", "--print", f"{tmp_path}/tree.yaml", *words)
+
+
+def test_required_volumes_are_listed(install_with_volumes, tmp_path: Path) -> None:
+    done = install_with_volumes("--system")
+    assert f"volumes: /mnt/data, /mnt/my-nas, /mnt/my-nas/old, {tmp_path}; " in done.stderr
+    assert done.returncode == 0 and ".mount" not in done.stdout
+
+
+@pytest.mark.parametrize("kind", [["--system"], []])
+def test_an_optional_volume_is_not_required(install_with_volumes, tmp_path: Path, kind) -> None:
+    done = install_with_volumes(*kind, "--optional-volume", "/mnt/my-nas/")
+    assert f"volumes: /mnt/data, {tmp_path}; " in done.stderr
+    assert "/mnt/data/a" in values(done.stdout, "RequiresMountsFor")
+    assert "/mnt/my-nas" not in done.stdout
+    for key in ("After", "Wants"):
+        units = r"mnt-my\x2dnas.mount mnt-my\x2dnas-old.mount"
+        assert (units in values(done.stdout, key)) == bool(kind)
+    (tmp_path / "shop.service").write_text(done.stdout)
+    verify(tmp_path / "shop.service", user=not kind)
+
+
+def test_only_a_volume_of_the_children_can_be_optional(install_with_volumes, tmp_path) -> None:
+    advice = {"/mnt/data/a": "use one of /mnt/data, ", "/": "own files", tmp_path: "own files"}
+    for path, text in advice.items():
+        done = install_with_volumes(f"--optional-volume={path}")
+        assert (done.returncode, done.stdout) == (1, "") and text in done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("systemd-escape"), reason="needs systemd-escape")
+def test_mount_units_have_the_names_that_systemd_gives_them() -> None:
+    paths = ["/mnt/nas", "/.a/.b", "/my disk/5%-ü_:\\@"]
+    names = subprocess.check_output(["systemd-escape", "-p", "--suffix=mount", *paths], text=True)
+    assert [*map(mount_unit, paths)] == names.split()
+
+
+@pytest.mark.parametrize(
+    ("line", "found"),
+    [
+        ("text=$(otp status --strict) || mail ops", ["otp", "mail"]),
+        ('text="$(otp status)"; mail ops', ["otp", "mail"]),
+        ("text=`otp status`", ["otp"]),
+        ("A='x y z' B=\"x y z\" C=1 exec run it", ["run"]),
+        ("n=$((n + 1)); run it", ["run"]),
+    ],
+)
+def test_an_assignment_is_not_a_program(line: str, found: list[str]) -> None:
+    tree = otp.Supervisor("shop", [otp.ChildSpec("a", command=["/bin/sh", "-c", line])])
+    assert [*programs(tree)] == found
 
 
 def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_path: Path) -> None:
