@@ -126,11 +126,14 @@ def test_a_start_in_the_background_names_what_does_not_run() -> None:
         ProcessInfo("shop/c", "program", "undefined", 0, "", 0, 0.0, waits=True),
         ProcessInfo("shop/d", "program", "undefined", 0, "", 0, 0.0, autostart=False),
         ProcessInfo("shop/e", "program", "starting", 0, "", 0, 0.0, "crash: no such program"),
+        ProcessInfo("shop/f", "program", "unready", 8, "<2>", 0, 0.0, "crash: exit code 1"),
+        ProcessInfo("shop/g", "program", "unready", 9, "<3>", 0, 0.0),
     ]
     assert not_started(rows) == [
         "otp run: shop/b is not running and will be retried (crash: exit code 3)",
         "otp run: shop/c is waiting for an earlier child to become ready",
         "otp run: shop/e is not running and will be retried (crash: no such program)",
+        "otp run: shop/f is not running and will be retried (crash: exit code 1)",
     ]
     assert [state_text(row, 0.0) for row in rows[2:4]] == ["waiting", "inactive"]
 
