@@ -114,11 +114,19 @@ def _reload(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(_as_json(diff) | msgspec.to_builtins(result))
     elif not result.problem:
-        print_lines(f"done: {result.changes} changes" if result.changes else "no changes")
+        print_lines(_last_line(result.changes, diff))
     if result.problem:
         rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
         return complain(FAILURE, f"otp reload: {result.problem}{rest if result.changes else ''}")
     return OK
+
+
+def _last_line(changes: int, diff: Diff) -> str:
+    """Sums up a reload. It repeats the need for a restart, since stderr is easy to overlook."""
+    text = f"done: {changes} change{'' if changes == 1 else 's'}" if changes else "no changes"
+    if option_notes(diff.declared, diff.options):
+        return f"{text} to children; restart the node to apply the changes under `node:`"
+    return text
 
 
 def _sync_tree_file(file: str) -> list[str]:

@@ -23,6 +23,8 @@ class Inputs(msgspec.Struct):
     dotenv: dict[bytes, str] = {}
     packages: dict[str, str] = {}
     python: str = ""
+    tracked_in: tuple[str, ...] = ()
+    """The folders below which `tracked` was listed."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -33,6 +35,7 @@ class Difference(msgspec.Struct, frozen=True):
     has_other_python: bool = False
     compared: tuple[str, ...] = ()
     skipped: str = ""
+    tracked_in: tuple[str, ...] = ()
 
     @property
     def names(self) -> list[str]:
@@ -63,6 +66,7 @@ def compare(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> Difference:
         has_other_python=old.python != new.python,
         compared=tuple(compared),
         skipped=problem and f"the files that git tracks were not compared: {problem}",
+        tracked_in=new.tracked_in if new.tracked and not problem else (),
     )
 
 

@@ -17,7 +17,7 @@ import msgspec
 from otp.core.release import Code, is_within
 from otp.core.system import safe_paths
 from otp.releases import git, packages, store
-from otp.releases.comparison import Inputs
+from otp.releases.comparison import Inputs, compare
 
 READ_BYTES_MAX = 4 * 1024 * 1024
 """How much of a `.env` or a tree file is read."""
@@ -38,10 +38,16 @@ def read(code: Code) -> Inputs:
     tops = _top_folders(code)
     found.dotenv = _dotenv(tops)
     try:
-        found.tracked = _tracked(code, tops)
+        found.tracked, found.tracked_in = _tracked(code, tops)
     except git.GitError as error:
         found.git_problem = str(error)
     return found
+
+
+def changed_packages(code: Code, old: Inputs) -> list[str]:
+    """Names the packages that differ from those in `old`. Unlike `read`, this does not run git."""
+    now = Inputs(packages=packages.installed_for(code).by_name)
+    return compare(Inputs(packages=old.packages), now, exempt=()).names
 
 
 def record(code: Code) -> Inputs:
@@ -130,7 +136,8 @@ def _times(found: Inputs) -> dict[bytes, int]:
     return times
 
 
-def _tracked(code: Code, tops: Iterable[str]) -> dict[bytes, bytes]:
+def _tracked(code: Code, tops: Iterable[str]) -> tuple[dict[bytes, bytes], tuple[str, ...]]:
+    """Returns the entries of git's index, and the folders that they are in, as text to show."""
     deadline = time.monotonic() + git.GIT_SECONDS_MAX
     files = {}
     listed: list[tuple[str, str]] = []
@@ -146,7 +153,7 @@ def _tracked(code: Code, tops: Iterable[str]) -> dict[bytes, bytes]:
         for name, entry in git.tracked(top, deadline).items():
             if is_package or not _DOCUMENTS.match(name):
                 files[prefix + name] = entry
-    return files
+    return files, tuple(os.fsencode(top).decode(errors="backslashreplace") for top, _ in listed)
 
 
 def _content(file: str) -> bytes | None:

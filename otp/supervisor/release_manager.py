@@ -346,6 +346,8 @@ class ReleaseManager:
                     # Some machines never have a usable git, which is no reason for an alert.
                     return OnDisk(release.name, note=difference.skipped)
                 return OnDisk(release.name, not_compared=difference.skipped)
+            if not same and current.inputs is not None:  # packages are part of the name
+                changed = inputs.changed_packages(current.code, current.inputs)
             return OnDisk(f"{name}+" if same else name, changed=tuple(changed))
 
         def found(result: OnDisk | str) -> None:

@@ -8,6 +8,7 @@ otp still find it there.
 
 from __future__ import annotations
 
+import errno
 import glob
 import os
 import time
@@ -37,6 +38,17 @@ class _OfFolder(msgspec.Struct):
 
     folder: str
     content: list[str] | dict[str, int]
+
+
+def remedy_for(error: OSError) -> str:
+    """Says what to do about a state file that could not be written."""
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return "free some space on that disk, and try again"
+    if isinstance(error, TimeoutError) or error.errno == errno.EIO:
+        return "check the disk, and try again"
+    in_effect = filter(os.environ.get, ("OTP_RUNS_DIR", "STATE_DIRECTORY"))
+    variable = next(in_effect, "XDG_STATE_HOME")
+    return f"make that folder writable, or restart the node with another {variable}"
 
 
 class StateFile:

@@ -300,6 +300,9 @@ def _failed_updates(facts: Facts) -> Findings:
             noun = noun_for(info)
             path = commonpath(info.paths) if info.paths else facts.rows[0].path
             text = f"{noun} failed: {info.problem}; fix the cause and repeat the {noun}"
+            if noun == "deploy" and not (info.deploy and info.deploy.committed):
+                how = "without a folder" if facts.releases.link else "with the old files"
+                text += f", or keep the running release with `otp deploy` {how}"
             yield path, info.ended or info.since, text
 
 
@@ -320,6 +323,7 @@ def _undeployed_code(facts: Facts) -> Findings:
     if releases.is_deploying or not releases.running:
         return
     effect = f"start other code than {releases.running}"
+    apply = "use `otp deploy`"
     if releases.link and not releases.link_target:
         effect = "fail"
         cause = f"{releases.link} leads to no folder"
@@ -332,10 +336,12 @@ def _undeployed_code(facts: Facts) -> Findings:
         if releases.changed:
             cause += f" ({releases.changed})"
         remedy = "restore them"
+        if "package ballot_otp" in releases.changed:  # also ballot_otp_only
+            apply = "restart the node, since a deploy cannot upgrade otp itself"
     else:
         return
     text = f"a reboot would {effect}: {cause}"
-    yield root_path(facts.rows), 0.0, f"{text}; {remedy}, or use `otp deploy`"
+    yield root_path(facts.rows), 0.0, f"{text}; {remedy}, or {apply}"
 
 
 def _not_compared(facts: Facts) -> Findings:

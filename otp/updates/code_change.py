@@ -285,6 +285,22 @@ class CodeChange:
         self.check_trial()
         if problem:
             raise UpdateAborted(problem)
+        if self._update.kind == "deploy":
+            self._note_liveness(rollout)
+
+    def _note_liveness(self, rollout: Rollout) -> None:
+        """Adds a note for each child whose trial was too short for its `liveness` probe."""
+        doubts: dict[str, str] = {}  # one for all replicas or keys of a child
+        for member in members(self._supervisors.supervisor_at(())):
+            process = member.process
+            if not (process and process.health and process.health.liveness_doubt):
+                continue
+            if not member.runs_once and self.is_on_trial(rollout, process):
+                doubts[member.display_path] = process.health.liveness_doubt
+        advice = "make `update.stable_for` longer than the probe's `interval` times its `failures`"
+        for path, doubt in doubts.items():
+            problem = f"the trial of {path} has ended, but its `liveness` probe {doubt}"
+            self.inputs.note(f"{problem}; to undo a release that fails it, {advice}")
 
     def _await_starts(self, rollout: Rollout) -> Steps[None]:
         """Waits for new processes that supervisors have started by themselves."""

@@ -53,7 +53,9 @@ class InputChecks:
 
     def after_save(self, release: Release) -> None:
         """Reports what was compared to choose this release."""
-        self._summary.report(compared=release.comparison.compared)
+        self._summary.report(
+            compared=release.comparison.compared, tracked_in=release.comparison.tracked_in
+        )
         if release.comparison.skipped:
             advice = "if only they change, use `otp deploy --force`"
             self._notes.append(f"{release.comparison.skipped}; {advice}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from otp.core.messages import Reason
+from otp.core.paths import is_in_any
 from otp.core.tree import WireChild
 from otp.releases.moved_links import links_of
 from otp.spec.diff import Path
@@ -16,6 +18,7 @@ from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, real_folder, what_changed
 from otp.updates.drain import serves
 from otp.updates.policy import options_of
+from otp.updates.progress import WARNINGS_MAX
 from otp.updates.replace import ProcessReplacer, SwapOptions
 from otp.updates.singletons import claiming
 from otp.updates.steps import RolledBack, Steps, UpdateAborted
@@ -33,7 +36,27 @@ class Restarter:
 
     def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         """Restarts each group in turn. The children of a group all stop before the first starts."""
+        self._supervisors.exit_listeners.append(self._note_kill)
+        try:
+            yield from self._restart_groups(groups, rolling=rolling)
+        finally:
+            self._supervisors.exit_listeners.remove(self._note_kill)
 
+    def _note_kill(
+        self, above: RunningSupervisor, key: int, process: ChildProcess, reason: Reason
+    ) -> None:
+        """Tells the command about a process that did not obey its stop: it may have lost work."""
+        if not (process.stopping and reason.kind == "killed" and reason.text):
+            return
+        kills = self._progress.info.kills
+        addresses = ["/".join(path) for path in self._update.paths]
+        if is_in_any(process.address, addresses) and len(kills) < WARNINGS_MAX:
+            note = f"{process.path} was killed: {reason.text}"
+            if process.spec.kind == "program":
+                note += "; check its `stop_signal` and `shutdown`"
+            self._progress.set(kills=(*kills, note))
+
+    def _restart_groups(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         def guarded(paths: Sequence[Path], steps: Steps[None]) -> Steps[None]:
             if not (rolling or self._progress.info.deploy):
                 return steps  # a plain restart is an order to stop, whatever follows

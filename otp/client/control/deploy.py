@@ -112,7 +112,7 @@ class Deployment:
         )
         # A worker's exception is already in the message, but a program has only an exit code.
         if end.state == "failed" and phrases.EXIT_CODE in end.problem:
-            problem = with_last_output(end.problem, control.run_dir, end.child, begun)
+            problem = with_last_output(end.problem, control, end.child, begun)
             return msgspec.structs.replace(end, problem=problem)
         return end
 

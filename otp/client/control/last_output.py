@@ -7,9 +7,13 @@ import time
 from collections.abc import Sequence
 from itertools import takewhile
 
+from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line
+from otp.client.control_connection import ControlConnection
 from otp.core import marker, phrases
+from otp.core.errors import OtpError
 from otp.core.paths import is_within
+from otp.core.requests import NodeInfo
 from otp.telemetry import log_files
 from otp.telemetry.log_format import LogLine
 
@@ -25,9 +29,9 @@ _is_failure = re.compile(f"{phrases.DID_NOT_START}|{phrases.EXITED}.*(crash|kill
 _begins_stack = re.compile(f": {phrases.KILLED_BY_TIMEOUT}$|^(Current thread|Thread) 0x").search
 
 
-def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str:
+def with_last_output(problem: str, control: ControlConnection, path: str, since: float) -> str:
     """Appends what the failed program at or below `path` wrote, if the node has log files."""
-    found = marker.read(run_dir) if run_dir and path else None
+    found = marker.read(control.run_dir) if control.run_dir and path else None
     if found is None or not found.log_dir:
         return problem
     try:
@@ -37,7 +41,19 @@ def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str
     excerpt = " | ".join(
         one_line(line, LINE_CHARS_MAX) for line in _failed_run(lines)[-LINES_SHOWN:]
     )
-    return f"{problem}; last output: {excerpt}" if excerpt else problem
+    if not excerpt:
+        return problem
+    whose = " of the old and the new process" if _old_one_runs(control, path, since) else ""
+    return f"{problem}; last output{whose}: {excerpt}"
+
+
+def _old_one_runs(control: ControlConnection, path: str, since: float) -> bool:
+    """With `start_first`, two processes share a log, which does not say who wrote a line."""
+    try:
+        rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    except OtpError:
+        return False
+    return any(row.path == path and row.pid and row.started < since for row in rows)
 
 
 def _read(folder: str, path: str, since: float) -> list[LogLine]:

@@ -310,11 +310,11 @@ class Lifecycle:
         begun = time.time()
         try:
             end = carry_out(self._control, request, self._seconds, on_event, self._on_cancel)
-            self._warnings = [*end.deploy.warnings] if end.deploy else []
+            self._warnings = [*end.kills, *(end.deploy.warnings if end.deploy else ())]
             if end.problem:
                 problem = "; ".join((end.problem, *self._warnings))
                 failed = end.child if end.state == "failed" else ""
-                raise OtpError(with_last_output(problem, self._control.run_dir, failed, begun))
+                raise OtpError(with_last_output(problem, self._control, failed, begun))
         except Undecodable:
             stop_and_start(
                 self._control,

@@ -170,6 +170,8 @@ def outcome(info: UpdateInfo) -> str:
     root = title(info).partition("/")[0]
     if deploy.is_unchanged and deploy.compared:
         compared = ", ".join(deploy.compared)
+        if deploy.tracked_in:  # the tracked files come last
+            compared += f" in {' and '.join(deploy.tracked_in)}"
         advice = "for other changes, use `otp deploy --force`"
         return f"{root} already runs {deploy.release} (compared: {compared}); {advice}"
     if deploy.is_unchanged:

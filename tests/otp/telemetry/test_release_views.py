@@ -95,3 +95,13 @@ def test_progress_prints_each_child_once_when_it_has_finished(capsys):
         "shop/carts     replaced, state handed over\n",
         "shop/keys      4 of 4 replaced, state handed over by 3\n",
     ]
+
+
+@pytest.mark.parametrize(
+    ("changed", "advice"),
+    [("package redis", "use `otp deploy`"), ("package ballot_otp_only", "restart the node")],
+)
+def test_a_new_version_of_otp_needs_a_restart(changed, advice):
+    releases = ReleaseInfo(OLD, running=OLD, on_disk=NEW, changed=changed)
+    (warning,) = judge(Facts(9, ROWS, releases=releases))
+    assert f"({changed}); restore them, or {advice}" in warning.text
