@@ -6,15 +6,17 @@ import re
 import shlex
 import shutil
 import site
-import socket
 import subprocess
 import sys
+import urllib.request
 import zipfile
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+import yaml
 
+from otp.testing import eventually
 from tests.ports import ports_in_a_row
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases.commits import commit_all
@@ -27,13 +29,16 @@ GUIDE = (ROOT / "docs/otp/deploy.md").read_text()
 HASH = re.compile(r"\b[0-9a-f]{7,8}\b")
 SERVER = f"""#!{sys.executable} -S
 import os, socket
+from contextlib import suppress
 if address := os.environ.get("NOTIFY_SOCKET"):
     socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b"READY=1", address.replace("@", "\\0"))
 listener = socket.socket(fileno=3)
 listener.setblocking(True)
 while True:
-    with listener.accept()[0] as client, open("page.html", "rb") as page:
-        client.sendall(page.read())
+    with listener.accept()[0] as client, open("page.html", "rb") as page, suppress(OSError):
+        status = b"500" if os.path.exists("broken") else b"200"
+        client.recv(1000)
+        client.sendall(b"HTTP/1.0 " + status + b" -\\r\\n\\r\\n" + page.read())
 """
 WORKER = "#!/bin/sh\necho Listening on default; exec sleep 1000\n"
 REPORT = """
@@ -126,6 +131,42 @@ def publish(project, version):
     commit_all(origin)
 
 
+def release_tree(port):
+    (tree,) = blocks("Use release folders", "yaml")
+    return re.sub(r"[\d.]+:8000", f"127.0.0.1:{port}", tree)
+
+
+def page(port):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://127.0.0.1:{port}/", timeout=PATIENCE_SECONDS) as response:
+        return int(response.read())
+
+
+def test_a_release_that_answers_500_is_undone(project):
+    """The child `web` is as in the guide, with its times. Only gunicorn is a stand-in."""
+    port = ports_in_a_row(1)
+    tree = yaml.safe_load(release_tree(port))
+    (web,) = (child for child in tree.pop("children") if child["id"] == "web")
+    del tree["node"]["python"]
+    (project.folder / ".env").touch()
+    for version in (41, 42):
+        folder = project.release(version)
+        (folder / "page.html").write_text(str(version))
+        (folder / ".venv/bin").mkdir(parents=True)
+        (folder / ".venv/bin/gunicorn").write_text(SERVER)
+        (folder / ".venv/bin/gunicorn").chmod(0o755)
+    (folder / "broken").touch()
+    project.run(web, **tree)
+
+    done = project.otp("deploy", "releases/42")
+    assert done.returncode == 1 and "HTTP status 500" in done.stderr
+    assert (project.folder / "current").resolve().name == "41"
+    assert page(port) == 41
+    assert "`otp deploy` without a folder" in project.otp("status").stdout
+    assert project.otp("deploy").returncode == 0
+    eventually(lambda: not project.node.status().warnings)
+
+
 def test_release_folders_with_git_and_uv(project):
     path = f"{Path(sys.executable).parent}:{project.env['PATH']}"
     if not (shutil.which("git") and shutil.which("uv", path=path)):
@@ -140,16 +181,14 @@ def test_release_folders_with_git_and_uv(project):
         "UV_CACHE_DIR": str(project.folder / "cache"),
     }
     port = ports_in_a_row(1)
-    (tree,) = blocks("Use release folders", "yaml")
-    tree = tree.replace("0.0.0.0:8000", f"127.0.0.1:{port}")
+    tree = release_tree(port)
     tree = tree.replace("redis-server", "sleep, '1000'").replace("stable_for: 5s", "stable_for: 0")
     (project.folder / "supervisors.yaml").write_text(tree + "update: {stable_for: 0}")
     (project.folder / "deploy.sh").write_text(*blocks("Use release folders", "sh"))
     (project.folder / ".env").touch()
 
     def versions():
-        with socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS) as web:
-            return {int(web.recv(10)), *project.actor("carts").report()}
+        return {page(port), *project.actor("carts").report()}
 
     publish(project, 41)
     shell(project, "git clone -q origin repo; sh deploy.sh")
