@@ -10,7 +10,8 @@ import argparse
 import hashlib
 import sys
 
-from tests.simulation.cluster.world import run
+from tests.simulation.cluster.lasting import LastingWorld
+from tests.simulation.cluster.world import World, run
 
 
 def main() -> int:
@@ -18,11 +19,14 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
     parser.add_argument("--seed", type=int, default=0, help="the first one")
     parser.add_argument("--trace", action="store_true", help="print all that the digest covers")
+    parser.add_argument(
+        "--lasting", action="store_true", help="judge the status, with faults that last"
+    )
     options = parser.parse_args()
     digest = hashlib.sha256()
     failed = 0
     for seed in range(options.seed, options.seed + options.seeds):
-        result = run(seed)
+        result = run(seed, kind=LastingWorld if options.lasting else World)
         digest.update(result.trace.encode())
         if options.trace:
             print(result.trace)

@@ -9,9 +9,8 @@ from typing import NamedTuple
 
 from otp.cluster.board import Board, Member
 from otp.cluster.rule import KILL, STOP, LeaseLost, Refused, Rule
-from otp.core.cluster import NodeReport
 from otp.core.frames import NodeConfig
-from otp.core.messages import KILLED, NORMAL
+from otp.core.messages import KILLED
 from otp.core.tree import ClusterConfig
 from otp.node.wiring import Parts
 from otp.supervisor.spawner import LEASE_LOST
@@ -27,8 +26,6 @@ from tests.otp.updates.simulated_node import (
 NAMES = ("a", "b", "c")
 LEASE = 30.0
 """Long, so that a run sees several due times of a job with few renewals."""
-LATE_SECONDS = 0.25 * LEASE
-"""An idle lease holder oversleeps by this much, since renewals take most of a run's CPU time."""
 
 
 class _Event(NamedTuple):
@@ -80,7 +77,7 @@ class Kernel(FakeSpawner):
         process.guard = self.listener.guard() if singleton else None
         if spec.schedule:
             seconds = self._world.luck.choice([5, 5, 40])
-            self._node.reactor.after(seconds, partial(self.exit, process, NORMAL))
+            self._node.reactor.after(seconds, partial(self._world.end_run, self._node, process))
         return process, mailbox
 
     def stop(self, process, shutdown):
@@ -213,11 +210,11 @@ class Session:
             self._listener.lease_renewed()
         self._board = board
         self._listener.board_received(board)
-        self._rest(self._rule.next_round() + LATE_SECONDS - self._node.reactor.now())
+        self._rest(self._rule.next_round() + self._world.late_seconds - self._node.reactor.now())
 
     def _fail(self, problem):
         self._set_problem(problem)
-        self._rest(LATE_SECONDS / 2)
+        self._rest(self._world.late_seconds / 2)
 
     def _set_problem(self, problem):
         if problem != self.problem:
@@ -233,6 +230,20 @@ class Session:
         self._listener.deadline_near((KILL - STOP) * LEASE)
 
 
+class Routes:
+    def __init__(self, node, world):
+        self.peer_boards = {}
+        self._node = node
+        self._world = world
+
+    @property
+    def connected(self):
+        return {name for name, other in self._world.nodes.items() if self._node.reaches(other)}
+
+    def update(self, specs, **options):
+        pass
+
+
 class Mailroom(FakeMailroom):
     """Also passes the events of the tree on to the node."""
 
@@ -241,9 +252,7 @@ class Mailroom(FakeMailroom):
         self.report = lambda report: world.log(node.name, report)
         self.root_exited = node.root_exited
         self.stop_and_respond = node.stop
-        self.singletons = SimpleNamespace(
-            peer_boards={}, connected=set(), update=lambda *args, **options: None
-        )
+        self.singletons = Routes(node, world)
         self._spawned = partial(world.checks.spawned, node)
 
     def process_spawned(self, process, mailbox):
@@ -257,13 +266,22 @@ class Node:
     def __init__(self, world, name, *, tree, release, skew):
         self.name = name
         self.cut_until = 0.0
+        self.has_firewall = False
         self.is_stopping = False
         self.reactor = NodeReactor(world.clock)
         self.session = Session(self, world)
         self.mailroom = Mailroom(self, world)
         self._world = world
         cluster = ClusterConfig(lease=LEASE)
-        config = NodeConfig(name, run_dir="", root=tree, authkey=b"", cluster=cluster)
+        config = NodeConfig(
+            name,
+            run_dir="",
+            root=tree,
+            authkey=b"",
+            cluster=cluster,
+            listen=f"{name}:1",
+            peers={peer: f"{peer}:1" for peer in NAMES},
+        )
         parts = Parts(
             config,
             self.reactor,
@@ -274,9 +292,7 @@ class Node:
             new_releases=lambda config, *others: FakeReleaseManager(config, code(release), *others),
             new_session=self.session.connect,
             new_switch=lambda: Switch(self),
-            new_reporter=lambda *args, **options: SimpleNamespace(
-                current=NodeReport(), update_ended=ignore
-            ),
+            new_reporter=world.new_reporter,
             wall_clock=lambda: world.wall_clock() + skew,
         )
         self.kernel, self.releases, self.ask = parts.spawner, parts.releases, parts.handler.ask
@@ -293,6 +309,9 @@ class Node:
     @property
     def is_cut(self):
         return self.reactor.now() < self.cut_until
+
+    def reaches(self, other):
+        return other is self or (other.is_up and not (self.has_firewall or other.has_firewall))
 
     def get(self, request):
         """Returns the answer to a request that the node answers at once."""

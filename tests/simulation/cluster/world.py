@@ -6,6 +6,7 @@ import itertools
 import random
 import traceback
 from functools import partial
+from types import SimpleNamespace
 from typing import NamedTuple
 from unittest import mock
 
@@ -13,7 +14,9 @@ import msgspec
 
 from otp.cluster.board import Board
 from otp.core import requests
+from otp.core.cluster import NodeReport
 from otp.core.frames import Failure
+from otp.core.messages import NORMAL
 from otp.core.tree import (
     HealthConfig,
     PerKeyConfig,
@@ -25,7 +28,7 @@ from otp.core.tree import (
 )
 from otp.spec.diff import digest
 from otp.spec.replicas import expanded
-from tests.otp.updates.simulated_node import CRASH, FakeReactor
+from tests.otp.updates.simulated_node import CRASH, FakeReactor, ignore
 from tests.simulation.cluster.checks import KEYS, Checks, Violation
 from tests.simulation.cluster.machine import LEASE, NAMES, Node
 
@@ -100,6 +103,9 @@ def shop(parts, strategy, version):
 class World:
     """By default, the seed chooses two `parts` of the tree: each singleton costs time."""
 
+    late_seconds = 0.25 * LEASE
+    """An idle lease holder oversleeps by this much, since renewals take most of the CPU time."""
+
     def __init__(self, seed, parts=None):
         self._dice = random.Random(seed)
         self.luck = random.Random(f"luck {seed}")
@@ -129,6 +135,13 @@ class World:
     def write(self, board):
         self.checks.written(self.board, board)
         self.board = board
+
+    def new_reporter(self, *args, **options):
+        """Nodes report nothing here, which saves CPU time. `lasting.py` judges their reports."""
+        return SimpleNamespace(current=NodeReport(), update_ended=ignore)
+
+    def end_run(self, node, process):
+        node.kernel.exit(process, NORMAL)
 
     def wait(self, seconds):
         is_over = []
@@ -301,13 +314,13 @@ class World:
                 node.get(requests.CancelUpdate(info.id))
 
 
-def run(seed, script=World.play, parts=None):
-    world = World(seed, parts)
+def run(seed, script=None, parts=None, kind=World):
+    world = kind(seed, parts)
     problem = None
     # The supervisors read the time for their reports, and draw the jitter of their delays.
     with mock.patch("time.time", world.wall_clock), mock.patch("random.random", world.luck.random):
         try:
-            script(world)
+            (script or kind.play)(world)
         except Violation as error:
             problem = str(error)
         except Exception:
