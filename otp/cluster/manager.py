@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, Protocol
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
@@ -128,6 +129,7 @@ class ClusterManager:
         self._leases_lost = 0
         self._activating: set[str] = set()
         self._by_hand: list[_StartByHand] = []
+        self._fences = WeakKeyDictionary[RunningSupervisor, int]()
 
     def start(self) -> None:
         """Joins the cluster. The node does not wait for that."""
@@ -252,9 +254,15 @@ class ClusterManager:
         now = self._reactor.now()
         return self._placement.may_start(singleton, now, slot) and self._switch.is_armed
 
-    def guard(self) -> Guard:
-        """Returns the kill switch and the fence for a singleton's next process."""
-        return Guard(self._switch, self._board.version)
+    def guard(self, address: str) -> Guard:
+        """Returns the kill switch and the fence for the next process at this address."""
+        fence = self._board.version
+        top = self._supervisors.at(self.singleton_of(address) or address)
+        # Workers share a fence, or one that restarts would lock out its siblings. Their supervisor
+        # exits before each move. That of keys does not, so a key that returns needs a new fence.
+        if top is not None and not has_keys(top.spec):
+            fence = self._fences.setdefault(top, fence)
+        return Guard(self._switch, fence)
 
     def start_by_hand(
         self, address: str, start: Callable[[Respond], None], respond: Respond

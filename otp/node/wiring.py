@@ -168,8 +168,8 @@ class Parts:
     def report_problem(self, text: str) -> None:
         self._node.report_problem(text)
 
-    def guard(self) -> Guard | None:
-        return None if self.cluster is None else self.cluster.guard()
+    def guard(self, address: str) -> Guard | None:
+        return None if self.cluster is None else self.cluster.guard(address)
 
     def watch(self, process: ChildProcess) -> None:
         self.supervisors.watch(process)

@@ -81,6 +81,8 @@ class Checks:
             least = fence if holder is node else fence + 1
             require(process.guard.fence >= least, f"the fence of {address} has not grown")
             self._fences[place] = process.guard.fence, node
+            fences = {one.guard.fence for one in node.kernel.alive() if slot(one) == place}
+            require(process.key or len(fences) <= 1, f"{address} locks out its siblings")
         if address in ("job", "migrate"):
             require((node, address) not in self._stopped, f"{address} runs although it is stopped")
         if address == "job":

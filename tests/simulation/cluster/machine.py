@@ -74,7 +74,7 @@ class Kernel(FakeSpawner):
     def spawn(self, spec, address, owner, *, singleton=False, **options):
         process, mailbox = super().spawn(spec, address, owner)
         process.os_pid = 1_000 + process.serial
-        process.guard = self.listener.guard() if singleton else None
+        process.guard = self.listener.guard(address) if singleton else None
         if spec.schedule:
             seconds = self._world.luck.choice([5, 5, 40])
             self._node.reactor.after(seconds, partial(self._world.end_run, self._node, process))
