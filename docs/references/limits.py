@@ -162,6 +162,8 @@ OTP: Final[Mapping[str, str]] = {
         other nodes that a node can send to | {otp.mailroom.other_nodes:PEERS_MAX}
         the wait of a cast for a singleton that runs nowhere
             | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX seconds}
+        the time that a stopping node waits for the record store to hand over its singletons
+            | {otp.cluster.rule:HAND_OVER_SECONDS_MAX seconds}
         singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
     """,
     "otp durable": """

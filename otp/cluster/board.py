@@ -71,6 +71,10 @@ class Board(msgspec.Struct, frozen=True, kw_only=True):
     jobs: dict[str, JobRecord] = {}
     """Not in `Run`, since older versions drop the unknown fields of an entry that they change."""
 
+    def is_holder(self, session: str) -> bool:
+        """Returns whether this session holds any slot."""
+        return session in self.members and any(self.members[session].holds.values())
+
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
     """A node's request in one round.

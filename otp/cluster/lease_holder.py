@@ -11,6 +11,7 @@ import select
 import signal
 import socket
 import sys
+import time
 import traceback
 from collections import deque
 from collections.abc import Iterator
@@ -22,7 +23,7 @@ import msgspec
 from otp.cluster.board import Board, Claim
 from otp.cluster.enforcer import EnforcementError, Enforcer, now
 from otp.cluster.messages import AskClaim, Claimed, Ended, Leave, Outcome, Setup, ToHolder, ToNode
-from otp.cluster.rule import RENEW, LeaseLost, Refused, Rule
+from otp.cluster.rule import HAND_OVER_SECONDS_MAX, RENEW, LeaseLost, Refused, Rule
 from otp.cluster.store import BoardStore
 from otp.copies.records import CoordinationError
 from otp.core.system.kill_switch import is_readable
@@ -31,6 +32,8 @@ from otp.core.transport import FrameSocket
 
 RETRY_SHARE: Final = 0.025
 """The pause after a failed request, as a share of the lease."""
+LEAVE_RETRY_SECONDS: Final = 0.2
+"""The pause after a failed attempt to leave the board."""
 LOCK_SHARE: Final = 0.5
 """How long a lease holder may lock a `records_file`, as a share of the lease."""
 ROUND_SECONDS_MAX: Final = 120.0
@@ -152,9 +155,18 @@ class LeaseHolder:
                     return
 
     def _leave(self) -> None:
-        if self._store is not None:
-            with suppress(CoordinationError):  # then the lease expires
+        """Retries only while others wait for a singleton. After a failure, the lease expires."""
+        if self._store is None:
+            return
+        last_try_at = now() + HAND_OVER_SECONDS_MAX - LEAVE_RETRY_SECONDS
+        while True:
+            try:
                 self._store.change(self._rule.leave)
+                return
+            except CoordinationError as error:
+                if error.is_damaged or not self._rule.is_holder or now() >= last_try_at:
+                    return
+            time.sleep(LEAVE_RETRY_SECONDS)
 
     def _deadline(self) -> float:
         if self._rule.has_joined:

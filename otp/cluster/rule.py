@@ -28,6 +28,8 @@ STOP: Final = 0.7
 """The share of the lease without a renewal after which a node stops its singletons."""
 KILL: Final = 0.8
 """The share of the lease without a renewal after which the kernel kills them."""
+HAND_OVER_SECONDS_MAX: Final = 5.0
+"""How long a stopping node tries to give back what it holds. This outlasts an election in etcd."""
 RUNS_MAX: Final = 1000
 """The board remembers the last run of this many jobs, including removed ones."""
 
@@ -75,6 +77,11 @@ class Rule:
     def has_joined(self) -> bool:
         """Whether the store has confirmed a write of this session."""
         return self._beat > 0
+
+    @property
+    def is_holder(self) -> bool:
+        """Whether the session's last confirmed write holds a slot."""
+        return self._last_board.is_holder(self._session)
 
     @property
     def deadline(self) -> float:

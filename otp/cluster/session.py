@@ -16,7 +16,7 @@ import msgspec
 from otp.cluster import messages
 from otp.cluster.board import Board, Claim, Member
 from otp.cluster.enforcer import now
-from otp.cluster.rule import KILL, STOP
+from otp.cluster.rule import HAND_OVER_SECONDS_MAX, KILL, STOP
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor, Timer
 from otp.core.system.frozen import python_command
@@ -24,7 +24,7 @@ from otp.core.system.kill_switch import KillSwitch, is_readable
 from otp.core.transport import FrameSocket
 
 LEAVE_SECONDS_MAX: Final = 1.0
-"""How long a stopping node waits for the store. After that, its lease expires instead."""
+"""How long a stopping node that holds nothing waits for the store. Then its lease expires."""
 RETRY_SECONDS_MIN: Final = 0.05
 RETRY_SECONDS_MAX: Final = 30.0
 """The pause before the next lease holder doubles up to this limit while none gets a lease."""
@@ -125,7 +125,8 @@ class Session:
         channel = self._channel
         if channel is not None and is_reaped and self._has_claimed:
             self._send(messages.Leave())
-            end = now() + LEAVE_SECONDS_MAX
+            is_holder = self.board.is_holder(self.id)
+            end = now() + (HAND_OVER_SECONDS_MAX if is_holder else LEAVE_SECONDS_MAX)
             with suppress(EOFError):
                 while is_readable(channel.fileno(), max(0, end - now())):
                     channel.receive()

@@ -138,6 +138,41 @@ def patch_lease_holders(monkeypatch, code):
     )
 
 
+FAILING_LEAVE = """
+leave, began = Rule.leave, []
+def failing(rule, board):
+    began.append(now())
+    open({tries!r}, "a").write(".")
+    if now() - began[0] < {seconds}:
+        raise CoordinationError("etcd", "no leader", "wait")
+    return leave(rule, board)
+Rule.leave = failing
+"""
+
+
+def test_a_stopping_holder_outlasts_an_election_in_the_store(candidates, monkeypatch, tmp_path):
+    code = FAILING_LEAVE.format(tries=str(tmp_path / "tries"), seconds=1.5)
+    patch_lease_holders(monkeypatch, code)
+    first = candidates.start("a", NEVER)
+    second = candidates.start("b", NEVER)
+    first.session.close(is_reaped=True)
+    os.kill(first.pid, signal.SIGKILL)  # as a node does before it exits
+    candidates.run_until(lambda: second.holds)
+
+
+def test_only_a_holder_retries_and_it_gives_up_by_itself(candidates, monkeypatch, tmp_path):
+    tries = tmp_path / "tries"
+    code = FAILING_LEAVE.format(tries=str(tries), seconds=NEVER)
+    patch_lease_holders(monkeypatch, code)
+    holder = candidates.start("a", NEVER)
+    standby = candidates.start("b", NEVER)
+    for candidate, is_retrying in ((standby, False), (holder, True)):
+        tries.write_text("")
+        candidate.session.close(is_reaped=True)
+        os.waitid(os.P_PID, candidate.pid, os.WEXITED | os.WNOWAIT)
+        assert (len(tries.read_text()) > 1) == is_retrying
+
+
 def test_a_lease_holder_that_freezes_with_the_lock_is_killed(candidates, monkeypatch):
     patch_lease_holders(
         monkeypatch, "Rule.propose = lambda *_: signal.raise_signal(signal.SIGSTOP)"
