@@ -8,12 +8,14 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from otp.client.control.node_code import is_ours, node_environ, searching
 from otp.client.control.older_nodes import declared_by, require_known_fields
 from otp.client.control.release_tree_job import OF_RELEASE, Reading, ReleaseTree, read, verify
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
-from otp.client.control.singletons import encode_for
+from otp.client.control.singletons import encode_for, removal_notes
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import cluster_of, option_notes
 from otp.client.origin import OTP_VERSION, Origin
@@ -74,9 +76,10 @@ def read_release_tree(
         raise OtpError(f"{summary(error.problems)}; nothing was changed") from None
     except (CodeError, NoAnswer) as error:
         raise OtpError(f"{error}; nothing was changed") from None
-    if result.tree is not None:
-        require_known_fields(control, result.tree, sent)
-    return result
+    if result.tree is None:
+        return result
+    require_known_fields(control, result.tree, sent)
+    return replace(result, notes=[*result.notes, *removal_notes(declared, result.tree)])
 
 
 def _import_seconds(tree: WireSupervisor) -> float:

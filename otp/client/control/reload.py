@@ -27,7 +27,13 @@ from otp.client.control.older_nodes import (
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
-from otp.client.control.singletons import encode_for, scale_notes, standby_paths, untested_notes
+from otp.client.control.singletons import (
+    encode_for,
+    removal_notes,
+    scale_notes,
+    standby_paths,
+    untested_notes,
+)
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
@@ -232,6 +238,7 @@ def compare(
         text = f"{error}; stop the node with `otp stop`, then start the file with `otp run`"
         raise SpecError([Problem(text)]) from None
     notes += check(node.path, declared, new)
+    notes += removal_notes(declared, new)
     by_path, is_older = {row.path: row for row in rows}, not has_updates(sent)
     standbys = standby_paths(rows)
 

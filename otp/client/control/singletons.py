@@ -45,6 +45,18 @@ def untested_notes(rows: Sequence[ProcessInfo], changed: Iterable[str]) -> list[
     ]
 
 
+def removal_notes(declared: Declared, new: WireSupervisor) -> list[str]:
+    """Returns a note if the new tree lacks singletons, since the other nodes still run them."""
+    if cluster_of(declared) is None:
+        return []
+    removed = sorted(_singletons(expanded(declared.tree)) - _singletons(new))
+    return [
+        f"this removes the singleton {path} only from this node, so it can still run on the "
+        "others; remove it on every node, standbys first, before you add it under another path"
+        for path in removed
+    ]
+
+
 def scale_notes(declared: Declared, rows: Sequence[ProcessInfo], path: str) -> list[str]:
     """Returns a note if the scaled child is a singleton, whose size does not move with it."""
     singleton = _singletons(declared.tree).intersection(with_parents(path))

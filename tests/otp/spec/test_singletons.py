@@ -8,7 +8,7 @@ import pytest
 
 import otp
 from otp.bench.plan import make_plan
-from otp.client.control.singletons import encode_for
+from otp.client.control.singletons import encode_for, removal_notes
 from otp.client.fixed_options import fixed_options, option_notes, with_paths
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
@@ -150,6 +150,24 @@ def test_a_reload_cannot_add_a_singleton_that_every_node_would_run():
     with pytest.raises(otp.SpecError, match="started without `cluster`"):
         encode_for(running(load(PROGRAM), peers={"b": "127.0.0.1:1"}), load(SINGLE))
     assert encode_for(running(load(PROGRAM)), load(SINGLE)).children[0].singleton
+
+
+def test_a_singleton_that_loses_its_path_gets_a_note():
+    def notes(old, new, node=CLUSTER):
+        declared = running(load(old, node))
+        return removal_notes(declared, encode_for(declared, load(new, node)))
+
+    renamed = "id: q, command: [x], singleton: true"
+    moved = f"id: group, singleton: true, children: [{{{PROGRAM}}}]"
+    replicas = f"{SINGLE}, replicas: 2"
+    for old in (SINGLE, replicas):
+        for new in (renamed, moved, PROGRAM):
+            (note,) = notes(old, new)
+            assert "/p only from this node" in note
+        assert not notes(old, SINGLE)
+        assert not notes(old, replicas)
+    assert not notes(PROGRAM, SINGLE)
+    assert not notes(SINGLE, renamed, node="")
 
 
 def test_a_changed_cluster_needs_a_restart():

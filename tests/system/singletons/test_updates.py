@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 import pytest
 
+from otp.core.requests import GetCluster
 from tests.system.singletons.nodes import ACTOR, KEYS, PROGRAM, three_nodes
 from tests.system.singletons.test_lifecycle import lease_holder, wait
 
@@ -140,3 +141,26 @@ def test_release_folders_add_the_field_and_a_lost_lease_fails_the_trial(tmp_path
         assert psutil.Process(nodes.starts("program")[-1].pid).cwd().endswith("/b/2")
         nodes.trees["b"]["children"][1] |= {"env": {"X": "1"}, "update": {"stable_for": 30}}
         lose_lease_during("b", "program", "reload", "tree.yaml")
+
+
+def test_workers_share_a_fence_and_a_removal_is_noted(tmp_path):
+    team = {"id": "team", "singleton": True, "children": [actor("one"), actor("two")]}
+    with three_nodes(tmp_path, team, ACTOR, start="a", lease=15) as nodes:
+        labels = ("one", "two", "actor")
+        assert {*map(nodes.holder, labels)} == {"a"}
+        nodes.start("b")  # which changes the board
+        wait(lambda: "b" in nodes["a"].control.ask(GetCluster(), timeout=60).members)
+        nodes["a"].kill("team/one")
+        nodes["a"].kill("actor")
+        wait(lambda: len(nodes.starts("one")) == len(nodes.starts("actor")) == 2)
+        assert len({start.fence for start in nodes.starts("one") + nodes.starts("two")}) == 1
+        assert nodes.starts("actor")[0].fence < nodes.starts("actor")[1].fence
+
+        nodes.trees["a"]["children"].remove(team)
+        note = "removes the singleton root/team only from this node"
+        nodes.write_tree("a")
+        assert note in nodes.command("a", "diff", "tree.yaml").stdout
+        assert note in run(nodes, "a", "deploy")
+        assert nodes.holder("two", other_than="a") == "b"  # with a larger fence
+        nodes.trees["b"]["children"].remove(team)
+        assert note in run(nodes, "b", "reload", "tree.yaml")
