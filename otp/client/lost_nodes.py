@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from pathlib import Path
 
 from otp.core.errors import OtpError
 
@@ -34,15 +33,17 @@ def require_none_lost(homes: Iterable[str], name: str | None) -> None:
 
 def _lost_run_dir(pid: str, homes: Collection[str]) -> str:
     """A node keeps its run directory open from the moment it listens: see `marker.lock`."""
-    process = Path("/proc", pid)
+    process = f"/proc/{pid}"  # each `otp run` reads all of these, and pathlib is slow
     with suppress(OSError):
-        if process.stat().st_uid != os.geteuid():
+        if os.stat(process).st_uid != os.geteuid():
             return ""
-        if b"otp.node" not in (process / "cmdline").read_bytes():
-            return ""
-        for descriptor in (process / "fd").iterdir():
+        with open(f"{process}/cmdline", "rb", buffering=0) as file:
+            if b"otp.node" not in file.read():
+                return ""
+        for number in os.listdir(f"{process}/fd"):
+            descriptor = f"{process}/fd/{number}"
             with suppress(FileNotFoundError):  # it was closed meanwhile
                 path = os.readlink(descriptor).removesuffix(" (deleted)")
-                if os.path.dirname(path) in homes and descriptor.is_dir():
+                if os.path.dirname(path) in homes and os.path.isdir(descriptor):
                     return "" if os.path.exists(f"{path}/control.sock") else path
     return ""

@@ -315,6 +315,7 @@ def require_unused_name(name: str) -> None:
     for run in running():
         if run.name == name:
             raise _name_in_use(name, run.run_dir)
+    require_none_lost(runs_homes(), name)
 
 
 def is_running(run_dir: str) -> bool:

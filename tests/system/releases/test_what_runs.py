@@ -51,6 +51,7 @@ def test_a_node_whose_run_directory_was_deleted_is_named(project):
     pids = family(pid)
     shutil.rmtree(project.run_dir)
     assert f"`kill {pid}`" in project.otp("status").stderr
+    assert f"`kill {pid}`" in project.otp("run", "-d").stderr
     os.kill(pid, signal.SIGTERM)
     assert_gone(pids)
     assert "no node is running" in project.otp("status").stderr
