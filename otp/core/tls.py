@@ -227,6 +227,7 @@ def _handshake_with_itself(pem: TlsPem, *, checks_time: bool) -> object:
         tls = Tls(pem)
     except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
         text = error.reason if isinstance(error, ssl.SSLError) else str(error)
+        text = text or "a file is incomplete, or not in PEM format"
         raise ProtocolError(
             f"the certificate, its key and the certificate authority do not match ({text})"
         ) from error
@@ -254,7 +255,8 @@ def _context(pem: TlsPem, protocol: int) -> ssl.SSLContext:
     context.check_hostname = False  # certificates name nodes, not hosts
     context.verify_mode = ssl.CERT_REQUIRED
     context.sslsocket_class = TlsSocket
-    context.load_verify_locations(cadata=pem.ca.decode("ascii"))
+    # OpenSSL skips comments in any encoding, but `ssl` passes on only ASCII.
+    context.load_verify_locations(cadata=pem.ca.decode("ascii", "ignore"))
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0  # no session resumption: each connection checks the certificate
     _load_chain(context, pem)

@@ -203,6 +203,19 @@ def test_files_that_cannot_work_are_named_before_anything_starts(
         otp.start(otp.Supervisor("root"), name="a", tls=chosen)
 
 
+def test_comments_are_skipped_and_half_a_file_is_called_incomplete(folder: Path) -> None:
+    cert, key, ca = ((folder / name).read_bytes() for name in ("a.pem", "a.key", "ca.pem"))
+    for encoding in ("utf-8", "utf-8-sig", "latin-1"):
+        comment = "# Zürich office\n".encode(encoding)
+        assert checked_chain(TlsPem(comment + cert, key, comment + ca), "file", "a")
+    for pem in (TlsPem(cert[:200], key, ca), TlsPem(cert, key[:100], ca)):
+        with raises(otp.StartError, "a file is incomplete"):
+            checked_chain(pem, "file", "a")
+    with pytest.raises(otp.StartError) as caught:
+        checked_chain(TlsPem(cert, key, ca[:200]), "file", "a")
+    assert "None" not in str(caught.value)
+
+
 def test_a_certificate_names_a_node_whatever_letters_it_has(tmp_path: Path) -> None:
     assert uri_of("MI-A-1") == "otp://MI-A-1" and uri_of("é%") == "otp://%C3%A9%25"
     long = "é" * 150
