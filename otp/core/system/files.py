@@ -178,6 +178,13 @@ def sync(path: AnyPath) -> None:
         os.close(descriptor)
 
 
+def sync_file(path: AnyPath) -> None:
+    """Returns when a file and its name are on the disk, as far as the file system can sync."""
+    with open(path, "rb") as file:
+        _sync_if_supported(file.fileno())
+    sync_name(path)
+
+
 def sync_name(path: AnyPath, *, dir_fd: int | None = None) -> None:
     """Returns when the creation, renaming or removal of `path` is on the disk."""
     try:

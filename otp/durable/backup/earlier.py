@@ -18,7 +18,7 @@ from pathlib import Path
 from zipfile import BadZipFile, ZipFile
 
 from otp.core.errors import Undecodable
-from otp.core.system.files import replacing, sync
+from otp.core.system.files import replacing, sync_file
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.missing.messages import GetDataStatus
@@ -54,8 +54,7 @@ def keep_earlier(path: str, warnings: bytes) -> str | None:
             os.link(file, kept)
         except OSError:  # FAT and many network file systems have no hard links
             _copy(file, kept)
-    sync(kept)
-    sync(kept.parent)
+    sync_file(kept)
     return str(kept)
 
 

@@ -1,5 +1,6 @@
 """A missing or empty folder is not a first start: the warning, `protect` and `--init`."""
 
+import errno
 import json
 import os
 import pickle
@@ -213,6 +214,16 @@ def test_a_backup_is_kept_once_for_each_loss(tmp_path, monkeypatch, has_links):
             new.comment = warnings
     for name, night in zip(kept, (b"night 0", b"night 2", b"night 5"), strict=True):
         assert night in Path(name).read_bytes()
+
+
+def test_a_backup_is_kept_on_a_file_system_that_cannot_sync(tmp_path, monkeypatch):
+    def cannot_sync(descriptor):
+        raise OSError(errno.EINVAL, "Invalid argument")
+
+    file = tmp_path / "all.zip"
+    file.write_bytes(b"the last good one")
+    monkeypatch.setattr("os.fsync", cannot_sync)
+    assert Path(keep_earlier(str(file), b"a\n")).read_bytes() == b"the last good one"
 
 
 # ---------------------------------------------------------------- with `protect`
