@@ -46,6 +46,11 @@ class ConnectedNodes:
         peers = sorted(node for node, at in self._expired_at.items() if at > oldest)
         return replace(self.own_certificates, expired_peers=tuple(peers))
 
+    def states(self) -> dict[str, bool]:
+        """Answers `GetPeers`. A node may not connect to a peer until it has a message for it."""
+        failed = self._problems.keys() & self._known
+        return {node: node in self.names for node in sorted(failed | self.names)}
+
     @property
     def watched(self) -> bool:
         """Whether a worker monitors nodes."""

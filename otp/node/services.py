@@ -2,19 +2,24 @@
 
 They run under a hidden supervisor beside the user's tree, with their own restart intensity. A node
 cannot run without a mailroom. It can run without exporter and dashboard, whose supervisors may give
-up.
+up, and start again after a pause.
 """
 
 from __future__ import annotations
 
 import contextlib
+from functools import partial
+from typing import Any
 
 import msgspec
 
-from otp.core.frames import NodeConfig
+from otp.core.frames import Failure, NodeConfig
+from otp.core.reports import GaveUp, Report
 from otp.core.system.safe_paths import remove_file
 from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor, walk
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
+from otp.supervisor.supervisor import SupervisorRunner
 
 RESTARTS_MAX = 20
 RESTARTS_SECONDS = 10.0
@@ -22,6 +27,9 @@ RESTARTS_SECONDS = 10.0
 OPTIONAL_RESTARTS_MAX = 5
 OPTIONAL_RESTARTS_SECONDS = 60.0
 """The same for exporter and dashboard. Another program may have taken their port, for example."""
+PAUSE_SECONDS_MIN = 5.0
+PAUSE_SECONDS_MAX = 60.0
+"""The pause before exporter or dashboard gets another try. It doubles with each one."""
 MAILROOM_SHUTDOWN_SECONDS = 1.0
 """The time for a stopping mailroom to deliver its last messages."""
 LOGGER_SHUTDOWN_SECONDS = 3.0
@@ -59,8 +67,55 @@ def _optional(supervisor: str, id: str, kind: ChildKind, config: msgspec.Struct)
         (WireChild(id, kind=kind, payload=msgspec.msgpack.encode(config)),),
         max_restarts=OPTIONAL_RESTARTS_MAX,
         max_seconds=OPTIONAL_RESTARTS_SECONDS,
-        restart="temporary",
+        restart="transient",  # giving up is no crash, so only `Retries` starts it again
     )
+
+
+class Retries:
+    """Starts exporter and dashboard again, some time after their supervisors have given up.
+
+    `give_up: wait` would not do. The node would then start although their port is taken, count
+    them as down while they wait, and run `on_give_up` for each failed try.
+    """
+
+    def __init__(self, supervisors: SupervisorRunner, root: RunningSupervisor) -> None:
+        self._supervisors = supervisors
+        self._root = root
+        self._pauses: dict[str, float] = {}
+
+    def report(self, report: Report) -> None:
+        """Begins a pause if this report says that one of them has given up."""
+        if isinstance(report, GaveUp):
+            for spec in self._root.spec.children:
+                is_own = report.path == self._root.path_of(spec.id)
+                if is_own and isinstance(spec, WireSupervisor):
+                    self._wait(spec.id)
+
+    def _wait(self, id: str) -> None:
+        pause = self._pauses.get(id, PAUSE_SECONDS_MIN)
+        self._pauses[id] = min(2 * pause, PAUSE_SECONDS_MAX)
+        self._supervisors.reactor.after(pause, partial(self._start, id))
+
+    def _start(self, id: str) -> None:
+        is_current = self._root in self._supervisors.roots  # a new zygote gets new services
+        if is_current and not (self._root.is_stopping or self._root.child(id).is_active):
+            self._supervisors.restart_service(self._root, id, partial(self._answered, id))
+
+    def _answered(self, id: str, answer: Any) -> None:
+        if isinstance(answer, Failure):
+            self._wait(id)
+            return
+        for inner in self._root.with_descendants():
+            if inner.address == id:
+                for spec in inner.specs:
+                    inner.child(spec.id).forget()  # or its old crashes would be a crash loop
+
+
+def being_retried(root: RunningSupervisor) -> tuple[str, ...]:
+    """Returns the prefixes of the paths that `Retries` is starting. They do not count as down."""
+    if not (root.internal and root.has_started):
+        return ()
+    return tuple(f"{inner.path}/" for inner in root.with_descendants() if not inner.has_started)
 
 
 def preloaded_modules(services: WireSupervisor, of_app: tuple[str, ...]) -> tuple[str, ...]:

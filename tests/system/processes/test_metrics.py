@@ -15,7 +15,7 @@ import otp
 from otp.testing import Start, eventually
 from tests.ports import ports_in_a_row
 from tests.system import odd_workers as odd
-from tests.system.help import PATIENCE_SECONDS
+from tests.system.help import PATIENCE_SECONDS, key_file
 
 TREE = otp.Supervisor("root", max_restarts=5, children=[otp.ChildSpec("busy", odd.Metered)])
 
@@ -110,6 +110,54 @@ def test_a_node_runs_on_when_its_exporter_gives_up(otp_start: Start, tmp_path: P
         node.kill("metrics/exporter")
     with node.expect(otp.ChildStarted, "root/busy"):
         node.kill("busy")
+
+
+@pytest.mark.long
+def test_an_exporter_that_gave_up_returns_and_never_counts_as_down(
+    otp_start: Start, tmp_path: Path
+) -> None:
+    file = tmp_path / "metrics" / "otp.prom"
+    file.parent.mkdir()
+    node = otp_start(TREE, metrics=otp.MetricsSpec(textfile=str(file)))
+    eventually(file.exists)
+    file.parent.rename(tmp_path / "away")
+    with node.expect(otp.GaveUp, "otp/metrics"):
+        node.kill("metrics/exporter")
+
+    def is_well() -> bool:
+        status = node.status()
+        assert status.ok and not status.warnings, status
+        return True
+
+    eventually(is_well, ignoring=(AssertionError,))
+    with node.expect(otp.ChildStartFailed, "otp/metrics", never=[(otp.GaveUp, "otp/metrics")]):
+        pass
+    file.parent.mkdir()
+    eventually(lambda: is_well() and file.exists(), within=60)
+    eventually(lambda: "otp/metrics/exporter" in [row.path for row in node.processes()])
+    assert is_well()
+
+
+@pytest.mark.long
+def test_a_peer_is_down_only_after_a_failed_attempt(otp_start: Start, tmp_path: Path) -> None:
+    first = ports_in_a_row(3)
+    address, *others = [f"127.0.0.1:{port}" for port in range(first, first + 3)]
+    peers = dict(zip("bc", others, strict=True))
+    node = otp_start(TREE, metrics=address, peers=peers, authkey_file=key_file(tmp_path))
+
+    def peers_up() -> dict[str, float]:
+        with urllib.request.urlopen(f"http://{address}/metrics", timeout=PATIENCE_SECONDS) as page:
+            families = text_string_to_metric_families(page.read().decode())
+        samples = (sample for family in families for sample in family.samples)
+        return {one.labels["peer"]: one.value for one in samples if one.name == "otp_peer_up"}
+
+    assert peers_up() == {}
+    with node.expect(otp.PeerDown, "b"), pytest.raises(otp.NodeDown):
+        node.call("busy@b", "anything")
+    assert eventually(peers_up) == {"b": 0}
+    with node.expect(otp.ChildStarted, "otp/metrics/exporter"):
+        node.kill("metrics/exporter")
+    assert eventually(peers_up) == {"b": 0}
 
 
 @pytest.mark.long
