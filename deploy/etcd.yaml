@@ -23,6 +23,8 @@ enable-grpc-gateway: true
 # Keep only the last hour of revisions, so that the database cannot grow without limit.
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
+# A member that returns after an outage must not force an election. etcd 3.4 has this off.
+pre-vote: true
 # A round trip between data centres can take 100 ms.
 heartbeat-interval: 200
 election-timeout: 2000

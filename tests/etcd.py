@@ -98,7 +98,7 @@ def etcd_members(
                 *("etcd", "--name", str(number), "--data-dir", str(folder / str(number))),
                 *("--listen-client-urls", client, "--advertise-client-urls", client),
                 *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-                *("--initial-cluster", cluster, *tls),
+                *("--initial-cluster", cluster, "--pre-vote", *tls),
                 *("--logger", "zap", "--log-level", "error", *options),
             ],
             ready=otp.Ready(notify=True, timeout=START_SECONDS_MAX),

@@ -54,6 +54,11 @@ def test_the_members_of_etcd_are_those_that_nodes_use() -> None:
     assert members[member["name"]] == member["initial-advertise-peer-urls"]
 
 
+def test_both_recipes_for_etcd_turn_on_pre_vote() -> None:
+    assert yaml.safe_load((DEPLOY / "etcd.yaml").read_text())["pre-vote"] is True
+    assert "\nETCD_PRE_VOTE=true\n" in (ROOT / "docs/otp/several-machines.md").read_text()
+
+
 @pytest.mark.parametrize("file", ["alerts.yaml", "dashboard.json"])
 def test_alerts_and_dashboard_use_metrics_that_exist(file: str) -> None:
     used = set(re.findall(r"\b(?:ballot|otp)_\w+", (DEPLOY / file).read_text()))

@@ -219,7 +219,7 @@ def _etcd_members() -> list[Machine]:
                 *("--advertise-client-urls", f"http://{at}:2379"),
                 *("--listen-peer-urls", f"http://{at}:2380"),
                 *("--initial-advertise-peer-urls", f"http://{at}:2380"),
-                *("--initial-cluster", cluster),
+                *("--initial-cluster", cluster, "--pre-vote"),
             ],
         )
         for name, at in address.items()
