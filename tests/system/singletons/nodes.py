@@ -187,6 +187,8 @@ class Nodes:
             connection.close()
         for name, process in self.processes.items():
             if process.poll() is None:
+                # A program that has just started could fork between the listing and the kill.
+                _signal(self._family(name), signal.SIGSTOP)
                 _signal(self._family(name), signal.SIGKILL)
                 process.wait()
 
