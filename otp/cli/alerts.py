@@ -6,7 +6,7 @@ import argparse
 
 from otp.cli.command import FAILURE, OK, Command, ask, complain, node_arguments, print_answer
 from otp.core.errors import OtpError, Undecodable
-from otp.core.requests import SendTestAlert
+from otp.core.requests import GetConditions, SendTestAlert
 
 TEST_SECONDS_MAX = 300.0
 """A test may wait for a running check, then for its own check, command and ping."""
@@ -22,6 +22,7 @@ _LINES = {
 
 def _test_alert(arguments: argparse.Namespace) -> int:
     try:
+        ask(arguments, GetConditions())  # a frozen node must not cost the long timeout
         result = ask(arguments, SendTestAlert(), timeout=TEST_SECONDS_MAX)
     except Undecodable:
         raise OtpError("this node is too old for `alerts`; restart it") from None

@@ -39,6 +39,8 @@ ASKING = {
     "scale": ["pool", "2"],
     "deploy": [],
     "rollback": [],
+    "test-alert": [],
+    "jobs": [],
 }
 OTHERS = {"run", "exec", "check", "schema", "import", "install-service", "certs", "completion"}
 OTHERS |= {"bench"}  # it starts a node of its own
