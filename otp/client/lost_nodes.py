@@ -10,7 +10,7 @@ from contextlib import suppress
 from otp.core.errors import OtpError
 
 EXIT_SECONDS = 0.5
-"""The time that a stopping node gets between removing its own sockets and its exit."""
+"""The time that a stopping node of 0.4.0 gets between removing its own sockets and its exit."""
 
 
 def require_none_lost(homes: Iterable[str], name: str | None) -> None:
@@ -45,5 +45,6 @@ def _lost_run_dir(pid: str, homes: Collection[str]) -> str:
             with suppress(FileNotFoundError):  # it was closed meanwhile
                 path = os.readlink(descriptor).removesuffix(" (deleted)")
                 if os.path.dirname(path) in homes and os.path.isdir(descriptor):
-                    return "" if os.path.exists(f"{path}/control.sock") else path
+                    # Not by its path, which may belong to a container with its own /tmp.
+                    return "" if os.path.exists(f"{descriptor}/control.sock") else path
     return ""
