@@ -138,6 +138,12 @@ def _instead_of_listener(listener: Mapping[str, str]) -> str:
     return "; ".join(advice)
 
 
+def _separate_dollars(part: re.Match[str]) -> str:
+    """Puts two quotes between a `$` and a variable, since `$${` would be an escape in the tree."""
+    quote = part[0][:1]
+    return part[0].replace("$\0", f"${quote}{quote}\0") or "''"
+
+
 class _Expansions(dict[str, Any]):
     """Expands `%(ENV_X)s` to `${X}`, unless `environment=` sets X.
 
@@ -429,10 +435,9 @@ class _SupervisordImport:
         except ValueError as error:
             self._warn(section, f"command: {error}; running it in a shell")
             return [*map(with_variables, with_stdin(["sh", "-c", line]))]
-        if "\0" not in _QUOTED.sub("", line):
+        if "\0" not in _QUOTED.sub("", line) and "$\0" not in line:
             return [*map(with_variables, with_stdin(words))]
-        # `$${` would be an escape in the tree, so empty quotes separate a `$` from a variable.
-        line = re.sub(rf"{_QUOTED.pattern}|(?<=\$)(?=\x00)", lambda part: part[0] or "''", line)
+        line = re.sub(rf"{_QUOTED.pattern}|(?<=\$)(?=\x00)", _separate_dollars, line)
         if WATCH.search(line):
             line = f"""bash -c '{OPEN_STDIN}exec "$@"' bash {line}"""
         return CommandLine(with_variables(line))

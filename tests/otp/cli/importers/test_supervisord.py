@@ -80,6 +80,7 @@ def test_variables_of_environment_are_expanded() -> None:
         ("run %(ENV_X)s", "* a$b&c ${Y} #d", ["run", "*", "a$b&c", "${Y}", "#d"]),
         ("run %(ENV_X)s", r"""-n "a b" c\ d ''""", ["run", "-n", "a b", "c d", ""]),
         ("run $%(ENV_X)s", "5 each", ["run", "$5", "each"]),
+        ("run \"$%(ENV_X)s\" 'at $%(ENV_X)s'", "5 each", ["run", "$5 each", "at $5 each"]),
         ("run -q=%(ENV_X)s,z", "a b", ["run", "-q=a", "b,z"]),
         ("%(ENV_X)s ${Y}", "nice run", ["nice", "run", "${Y}"]),
         ("run \"%(ENV_X)s\" '%(ENV_X)s'", "a b", ["run", "a b", "a b"]),
