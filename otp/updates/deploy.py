@@ -54,6 +54,7 @@ from otp.spec.diff import (
     apply,
     is_awaited,
     is_job,
+    notes_on_removed_singletons,
     plan,
     spec_at,
 )
@@ -153,6 +154,9 @@ class Deployer:
         new = table.current if is_partial else table.history[-1]
         tree = history.of_current(now) if is_partial else history.previous(now)
         yield from self._code.inputs.before_rollback(new, tree)
+        if self._supervisors.singletons is not None:  # the command does not know the earlier tree
+            for note in notes_on_removed_singletons(now, tree):
+                self._code.inputs.note(note)
 
         def record() -> None:
             if is_partial:

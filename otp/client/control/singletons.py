@@ -8,8 +8,9 @@ from otp.client.fixed_options import cluster_of
 from otp.core.errors import Problem, SpecError
 from otp.core.requests import Declared, ProcessInfo
 from otp.core.states import state_name
-from otp.core.tree import WireSupervisor, walk
+from otp.core.tree import WireSupervisor
 from otp.spec import encode
+from otp.spec.diff import notes_on_removed_singletons, singleton_paths
 from otp.spec.paths import with_parents
 from otp.spec.replicas import expanded
 from otp.spec.tree import Supervisor
@@ -25,7 +26,7 @@ def encode_for(declared: Declared, tree: Supervisor) -> WireSupervisor:
             "the node was started without `cluster`, so it would run its own copy of this "
             "singleton; restart the node with `cluster`"
         )
-        if added := sorted(_singletons(new) - _singletons(declared.tree)):
+        if added := sorted(singleton_paths(new) - singleton_paths(declared.tree)):
             raise SpecError([Problem(text, path=path) for path in added])
     return new
 
@@ -49,22 +50,13 @@ def removal_notes(declared: Declared, new: WireSupervisor) -> list[str]:
     """Returns a note if the new tree lacks singletons, since the other nodes still run them."""
     if cluster_of(declared) is None:
         return []
-    removed = sorted(_singletons(expanded(declared.tree)) - _singletons(new))
-    return [
-        f"this removes the singleton {path} only from this node, so it can still run on the "
-        "others; remove it on every node, standbys first, before you add it under another path"
-        for path in removed
-    ]
+    return notes_on_removed_singletons(expanded(declared.tree), new)
 
 
 def scale_notes(declared: Declared, rows: Sequence[ProcessInfo], path: str) -> list[str]:
     """Returns a note if the scaled child is a singleton, whose size does not move with it."""
-    singleton = _singletons(declared.tree).intersection(with_parents(path))
+    singleton = singleton_paths(declared.tree).intersection(with_parents(path))
     if not singleton or cluster_of(declared) is None:
         return []
     state = "is on standby here" if singleton & standby_paths(rows) else "is a singleton"
     return [f"{path} {state}, and has this size only while it runs here; scale it on every node"]
-
-
-def _singletons(tree: WireSupervisor) -> set[str]:
-    return {path for path, spec, _ in walk(tree, f"{tree.id}/") if spec.singleton}

@@ -164,3 +164,6 @@ def test_workers_share_a_fence_and_a_removal_is_noted(tmp_path):
         assert nodes.holder("two", other_than="a") == "b"  # with a larger fence
         nodes.trees["b"]["children"].remove(team)
         assert note in run(nodes, "b", "reload", "tree.yaml")
+        nodes.trees["a"]["children"].append(team)
+        assert note not in run(nodes, "a", "deploy")
+        assert note in run(nodes, "a", "rollback")
