@@ -12,8 +12,8 @@ from otp.core.tree import WireChild, walk
 
 SINGLETONS = ("beat", "extra", "group/leaf", "team", "rooms", "job")
 KEYS = ("red", "green", "blue", "black")
-JOB_AGE_MAX = 70.0
-"""The job is due once a minute."""
+JOB_AGE_MAX = 125.0
+"""The job is due once a minute, but a long run that began late skips one due time."""
 
 
 class Violation(Exception):
