@@ -7,7 +7,6 @@ same logger, with the same file or stream. All other handlers get the record.
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import sys
@@ -85,6 +84,8 @@ def listener_of(handler: Any) -> Any:
 def share_file(handler: logging.Handler) -> None:
     """Makes a handler with mode "w" append, or it would overwrite the lines of other processes."""
     if isinstance(handler, logging.FileHandler) and "w" in handler.mode and handler.stream:
+        import fcntl  # Windows has none, and must get the error that a node needs Linux
+
         with suppress(OSError, ValueError):
             fd = handler.stream.fileno()
             fcntl.fcntl(fd, fcntl.F_SETFL, fcntl.fcntl(fd, fcntl.F_GETFL) | os.O_APPEND)

@@ -639,7 +639,7 @@ def test_the_root_must_be_a_supervisor() -> None:
         (ChildLogs, set()),
         (PoolOptions, set()),
         (Supervisor, {"node", "backoff", "update"}),
-        (NodeOptions, {"cluster", "tls", "metrics", "logs"}),
+        (NodeOptions, {"cluster", "tls", "metrics", "logs", "alerts"}),
         (MetricsSpec, set()),
         (TlsFiles, set()),
         (LogOptions, set()),
