@@ -7,7 +7,6 @@ which may be full.
 from __future__ import annotations
 
 import os
-import re
 import select
 import signal
 import subprocess
@@ -20,7 +19,7 @@ from typing import Final, NoReturn
 
 from otp.core.importer import without_python_path
 from otp.core.system.linux import children, create_memory_file, kill_all_below, reaped
-from otp.core.text import is_web_url, one_line
+from otp.core.text import is_web_url, one_line, without_urls
 from otp.core.tree import AlertConfig
 
 PING_SECONDS_MAX: Final = 10.0
@@ -119,7 +118,7 @@ class Command:
                     env={**without_python_path(os.environ), **variables},
                 )
         except OSError as error:
-            return f"cannot run {_without_urls(self._words[0])}: {error.strerror}"
+            return f"cannot run {without_urls(self._words[0])}: {error.strerror}"
         assert process.stderr is not None
         errors = self._errors_of(process, self._pipes.enter_context(process.stderr).fileno())
         if process.returncode is None:
@@ -131,7 +130,7 @@ class Command:
         if not (code := process.returncode):
             return ""
         cause = f"exit code {code}" if code > 0 else f"signal {-code}"
-        said = one_line(_without_urls(errors.decode(errors="replace")))
+        said = one_line(without_urls(errors.decode(errors="replace")))
         return f"{cause}: {said}" if said else cause
 
     def _errors_of(self, process: subprocess.Popen[bytes], pipe: int) -> bytes:
@@ -159,7 +158,3 @@ class Command:
             time.sleep(POLL_SECONDS)
         kill_all_below(KILL_SECONDS_MAX)
         self._pipes.close()
-
-
-def _without_urls(text: str) -> str:
-    return re.sub(r"https?://\S+", "URL", text)

@@ -236,6 +236,11 @@ def is_web_url(text: str) -> bool:
     return bool(re.fullmatch(r"https?://[\w.:\[\]-]+([/?][!-~]*)?", text, re.ASCII))
 
 
+def without_urls(text: str) -> str:
+    """Replaces each HTTP or HTTPS URL, since it may be a secret."""
+    return re.sub(r"https?://\S+", "URL", text)
+
+
 def utc_minute(at: float) -> str:
     """Returns seconds since 1970 as a text such as "2027-01-15 08:00 UTC"."""
     return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC"

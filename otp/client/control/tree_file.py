@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.node_code import is_ours, node_environ
 from otp.client.origin import OTP_VERSION, Origin
-from otp.core import importer
+from otp.core import importer, marker
 from otp.core.errors import OtpError, SpecError, Undecodable
 from otp.core.release import CodeError, is_within, moved
 from otp.core.requests import Condition, Declared, GetDeclared
 from otp.core.system.safe_paths import NO_BLOCK
+from otp.core.text import without_urls
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
@@ -32,12 +33,15 @@ def tree_conditions(
     control: ControlConnection, *, started: float, is_updating: bool
 ) -> Iterator[Condition]:
     """Yields what is wrong with the file of a node that `started` then. Raises OtpError."""
+    mark = marker.read(control.run_dir) if control.run_dir else None
+    if mark is None or not mark.file:  # a tree from Python, whose arguments may be large
+        return
     try:
         declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
     except Undecodable:  # the node is too old to have an origin
         return
     origin = Origin.of(declared.fixed)
-    if origin is None or not (file := _file_of(origin)) or not is_ours(control):
+    if origin is None or not (file := _file_of(origin, mark.file)) or not is_ours(control):
         return
     is_upgraded = origin.otp_version != OTP_VERSION
     if not is_upgraded and _is_as_loaded(file, started):
@@ -53,7 +57,8 @@ def tree_conditions(
         tree, files = load_with_files(file, tree=origin.tree, environ=environ)
     except SpecError as error:
         effect = "its file no longer loads, so the next start would fail (see `otp check`)"
-        yield Condition("invalid_tree", f"{effect}: {error.problems[0]}")
+        # After a typo in `alerts`, the error may quote the secret URL.
+        yield Condition("invalid_tree", f"{effect}: {without_urls(str(error.problems[0]))}")
         return
     # Flags and `otp scale` also make a node differ from its file.
     if is_updating or is_upgraded or not any(_is_written(one, started) for one in files):
@@ -65,11 +70,8 @@ def tree_conditions(
         yield Condition("changed_option", text)
 
 
-def _file_of(origin: Origin) -> str:
-    """Returns the YAML file that the next start would read, or "" if there is none."""
-    if origin.is_python or not origin.source:
-        return ""
-    file = os.path.normpath(os.path.join(origin.cwd, origin.source))
+def _file_of(origin: Origin, file: str) -> str:
+    """Returns the YAML file that the next start would read, or "". The last one has read `file`."""
     if file.startswith(("/dev/stdin", "/dev/fd/", "/proc/")):  # here, that is another file
         return ""
     if os.path.islink(origin.release) and is_within(file, origin.first):

@@ -63,6 +63,21 @@ def test_a_file_that_no_longer_loads_takes_the_place_of_all_is_well(otp_main, pr
     assert (answer["ok"], answer["warnings"], answer["notes"]) == (True, [], [note])
     write(project, supervisors_yaml=tree)
     assert strict(otp_main) == WELL
+    typo = "node: {alerts: {command: [mail], ping https://monitor.example/secret}}, children"
+    write(project, supervisors_yaml=tree.replace("children", typo))
+    assert "ping URL" in strict(otp_main)
+
+
+@pytest.mark.long
+def test_a_file_above_a_linked_folder_is_found(otp_main, project, monkeypatch):
+    (project / "app/src").mkdir(parents=True)
+    (project / "link").symlink_to("app/src")
+    tree = "{id: root, children: [{id: web, command: [sleep, '600'], cwd: .}]}"
+    write(project / "app", tree_yaml=tree)
+    monkeypatch.setenv("PWD", str(project / "link"))
+    assert run_otp("run", "-d", "../tree.yaml", cwd=project / "link").returncode == 0
+    write(project / "app", tree_yaml=f"{tree} # only a comment")
+    assert strict(otp_main) == WELL
 
 
 @pytest.mark.long
