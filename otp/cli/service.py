@@ -332,7 +332,9 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     text = "file of KEY=VALUE lines that sets the node's environment"
     parser.add_argument("--env-file", metavar="FILE", help=text)
     text = "start the service even if the volume at this mount point is missing; can be repeated"
-    parser.add_argument("--optional-volume", metavar="FOLDER", action="append", default=[], help=text)
+    parser.add_argument(
+        "--optional-volume", metavar="FOLDER", action="append", default=[], help=text
+    )
     text = "overwrite an existing otp unit that runs a different file"
     parser.add_argument("--force", action="store_true", help=text)
     parser.add_argument("--print", action="store_true", help="print the unit instead of writing it")
