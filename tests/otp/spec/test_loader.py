@@ -99,6 +99,12 @@ def lines(text: str, **options: object) -> list[str]:
     return str(raised.value).splitlines()
 
 
+def test_a_forgotten_colon_does_not_reveal_the_url_of_a_monitor() -> None:
+    alerts = "{command: [mail], ping https://monitor.example/secret}"
+    (problem,) = lines(f"{{id: a, node: {{alerts: {alerts}}}, children: []}}")
+    assert "'ping URL' is not a key" in problem
+
+
 def test_yaml_gives_the_same_structs_as_python() -> None:
     second = msgspec.structs.replace(CACHE, id="second", name=None)
     counter = ChildSpec(
