@@ -482,6 +482,8 @@ CRASHES = '{id: root, children: [{id: web, command: [sh, -c, "exit 7"]}]}'
 MISSING = "{id: root, children: [{id: web, command: [no-such-program]}]}"
 NOT_READY = """{id: root, children: [
     {id: web, command: [sleep, "9"], ready: {tcp: "127.0.0.1:1", timeout: 0.2s}}]}"""
+DEAF = """{id: root, children: [{id: db, command: [sh, -c, "trap '' TERM; echo up; exec sleep 600"],
+    ready: {log: up}, shutdown: 50ms}]}"""
 WRONG = '{id: root, node: {listen: "0.0.0.0:7000"}, children: [{id: web, start: "jobs:Worker"}]}'
 
 
@@ -497,6 +499,12 @@ def real_messages(shell: Shell) -> Iterator[str]:
         yield from (line.partition("] ")[2] for line in printed("run", tree, 1))
     yield from printed("check", WRONG, 2)
     yield shell.otp("ps", code=1).strip()
+    (shell.folder / "supervisors.yaml").write_text(DEAF)
+    shell.otp("run", "-d", "supervisors.yaml")
+    try:
+        yield from shell.otp("restart", "db").splitlines()
+    finally:
+        shell.otp("stop")
     add: Any = {"what": "call Add", "to": "counter"}
     yield str(otp.CallTimeout(**add, seconds=5))
     yield str(otp.NoProcess(**add))
