@@ -53,7 +53,7 @@ def status_of(node):
         _answer(node.ask, request, answers.append)
         return answers[0]
 
-    return status(SimpleNamespace(ask=ask))
+    return status(SimpleNamespace(ask=ask, run_dir=""))
 
 
 def _for_lasting_faults(spec):
