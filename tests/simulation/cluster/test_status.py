@@ -38,7 +38,7 @@ def problem_with(fault, part):
 )
 def test_the_judge_notices_a_missing_rule(monkeypatch, rule, fault, part, missed):
     assert problem_with(fault, part) is None
-    monkeypatch.delitem(KINDS, rule)
+    monkeypatch.setitem(KINDS, rule, lambda facts: ())  # a deleted key would return at the end
     assert missed in problem_with(fault, part)
 
 
