@@ -29,7 +29,7 @@ ERROR_BYTES_MAX: Final = 65536
 KILL_SECONDS_MAX: Final = 1.0
 POLL_SECONDS: Final = 0.02
 _UNKNOWN_CHECK: Final = b"OK (not found)"
-"""What Healthchecks answers, with status 200, to an unknown UUID."""
+"""The answer of Healthchecks, with status 200, to an unknown UUID."""
 
 
 class _OutOfTime(BaseException):

@@ -1,4 +1,4 @@
-"""What a node and its alert process share. The answers of that process are `AlertRound`s."""
+"""Types shared by a node and its alert process. The answers of that process are `AlertRound`s."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What nodes know about the runs of their jobs. Pure. Times are in seconds since the epoch."""
+"""Records of the runs of a node's jobs. Pure. Times are in seconds since the epoch."""
 
 from __future__ import annotations
 

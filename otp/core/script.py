@@ -62,7 +62,7 @@ class Snapshot:
 
 
 snapshot = Snapshot()
-"""That of the workers that were started last. An executor has its own."""
+"""The snapshot of the workers that were started last. An executor has its own."""
 
 
 def renew_snapshot() -> None:
@@ -87,7 +87,7 @@ class Program:
         self.watch: weakref.ref[ModuleType] | None = None
         """Notices when the host drops the module."""
         self.facts: dict[tuple[Any, type], Any] = {}
-        """What is known about its classes. See `class_caches`."""
+        """Cached values for its classes. See `class_caches`."""
         self.pid = os.getpid()
         self.census = ""
         """The last one that came with this copy, to pass it on."""

@@ -120,7 +120,9 @@ class _Group:
     """A global variable, together with its attributes if it is a class of the script."""
 
     def __init__(self, program: Program, value: Any, sent: dict[str, _Sent]) -> None:
-        self._program, self.value, self.sent = program, value, sent
+        self._program = program
+        self.value = value
+        self.sent = sent
         self._changing = [entry for entry in sent.values() if entry.content is not None]
         self._classes = [
             (
@@ -164,7 +166,7 @@ class Bundle:
         self.variables = [Variable(path, one.version, pickles[path].data) for path, one in sent]
         needs = (need for one in pickles.values() for need in one.needs)
         self.foreign = frozenset(need for need in needs if need[0].variables is not main)
-        """What these variables need from other scripts."""
+        """The variables of other scripts that these variables need."""
         self.packed: dict[str, Any] = {}
         """Functions that were packed with these variables."""
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:  # a node imports them only if it has a cluster, or releases
 
 
 class NodeEvents(TreeObserver, Protocol):
-    """What the parts need from the process around them: see `NodeProcess`."""
+    """The parts' calls to the process around them: see `NodeProcess`."""
 
     def zygote_ready(self) -> None: ...
     def zygote_exited(self, lost: list[ChildProcess]) -> None: ...

@@ -1,4 +1,4 @@
-"""What the supervisors tell the rest of the node, and what they ask the cluster."""
+"""The supervisors' interfaces to the rest of the node, and to the cluster."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ _LOCAL_QUEUES = ("queue", "_queue", "multiprocessing.queues")
 
 
 class Route(NamedTuple):
-    """What has happened to a record in the worker."""
+    """The route that a record has taken in the worker."""
 
     written: dict[str, list[Place]]
     """By the name of the logger."""

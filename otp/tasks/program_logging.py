@@ -99,7 +99,7 @@ class _Inherited(logging.Handler):
 
 
 class _Running(threading.local):
-    """What has happened so far to the record of this thread."""
+    """The route that this thread's record has taken so far."""
 
     results: dict[int, bool] | None = None
     """Says for each handler whether it has written the record."""
