@@ -21,7 +21,7 @@ from otp.client.lost_nodes import require_none_lost
 from otp.core import marker
 from otp.core.errors import OtpError, StartError
 from otp.core.marker import Marker
-from otp.core.system.linux import identity
+from otp.core.system.linux import identity, identity_scope
 from otp.core.system.requirements import platform_problem
 from otp.core.system.safe_paths import make_folders
 from otp.core.text import did_you_mean
@@ -189,7 +189,7 @@ def _new_marker(options: NodeOptions, run_dir: str, previous: Marker | None) -> 
         own = previous is not None and previous.own_logs
     if options.logs is not None and options.logs.dir is not None:
         own = False
-    return Marker(options.name, folder, own, creator=identity(os.getpid()))
+    return Marker(options.name, folder, own, creator=identity(os.getpid()), scope=identity_scope())
 
 
 def log_folder(options: LogOptions | None, run_dir: str) -> str:
@@ -217,7 +217,8 @@ def running() -> list[FoundNode]:
     """
     found = []
     for path, name, pid in run_dirs():
-        starting = _is_starting(path, pid)  # asked first: the node may get ready between the two
+        # Asked first: the node may get ready between this and `is_running`.
+        starting = _is_starting(path, pid) or _may_start_unseen(path)
         if is_running(path):
             found.append(FoundNode(name, path))
         elif not starting and not exit_text(path):
@@ -242,6 +243,26 @@ def _is_starting(run_dir: str, pid: str) -> bool:
         return pid.isdigit() and os.path.exists(f"/proc/{pid}")
     if not pid.isdigit() or identity(int(pid)) != created.creator or not created.creator:
         return False
+    return _is_not_listening_yet(run_dir)
+
+
+UNSEEN_SECONDS_MAX = 120.0
+"""How long a directory is kept for a starting node whose creator this process cannot look up."""
+
+
+def _may_start_unseen(run_dir: str) -> bool:
+    """Returns whether a process that we cannot look up has created this directory just now."""
+    created = marker.read(run_dir)
+    if created is None or created.scope in ("", identity_scope()):
+        return False
+    try:
+        age = time.time() - os.stat(os.path.join(run_dir, marker.MARKER)).st_mtime
+    except FileNotFoundError:
+        return False
+    return age < UNSEEN_SECONDS_MAX and _is_not_listening_yet(run_dir)
+
+
+def _is_not_listening_yet(run_dir: str) -> bool:
     try:
         socket_at = os.stat(socket_in(run_dir, "control.sock")).st_mtime
     except FileNotFoundError:

@@ -377,12 +377,26 @@ def is_exiting(pid: int) -> bool:
 
 def identity(pid: int) -> str:
     """Returns a text that no other process has, even after a reboot. Empty if it has exited."""
-    boot = ""  # where /proc/sys is hidden, pid and start time must be enough
-    with contextlib.suppress(*_UNREADABLE), open("/proc/sys/kernel/random/boot_id") as file:
-        boot = file.read().strip()
     with contextlib.suppress(*_UNREADABLE):
-        return f"{boot}:{pid}:{_stat(pid)[19]}"
+        return f"{_boot_id()}:{pid}:{_stat(pid)[19]}"
     return ""
+
+
+def identity_scope() -> str:
+    """Returns a text that is equal in processes that get the same results from `identity`.
+
+    It differs in a container, and in a service that cannot see /proc/sys.
+    """
+    namespace = ""
+    with contextlib.suppress(*_UNREADABLE):
+        namespace = os.readlink("/proc/self/ns/pid")
+    return f"{_boot_id()}:{namespace}"
+
+
+def _boot_id() -> str:
+    with contextlib.suppress(*_UNREADABLE), open("/proc/sys/kernel/random/boot_id") as file:
+        return file.read().strip()
+    return ""  # where /proc/sys is hidden, pid and start time must be enough
 
 
 def started_at(pid: int) -> float:

@@ -278,6 +278,32 @@ def test_a_killed_node_does_not_keep_its_name(home: Path, same_program: bool) ->
     marker.remove(str(killed))
 
 
+@pytest.mark.parametrize(
+    "other_view",
+    [
+        {"otp.core.system.linux._boot_id": lambda: ""},
+        {
+            "otp.client.run_dir.identity": lambda pid: "",
+            "otp.client.run_dir.identity_scope": lambda: "container",
+        },
+    ],
+    ids=["without /proc/sys", "in a container"],
+)
+def test_a_command_that_cannot_see_a_starting_node_leaves_its_directory(
+    home: Path, monkeypatch: pytest.MonkeyPatch, other_view: dict[str, Callable[..., str]]
+) -> None:
+    starting = Path(make_run_dir(otp.NodeOptions(name="shop")))
+    for name, function in other_view.items():
+        monkeypatch.setattr(name, function)
+    assert run_dir.running() == []
+    assert starting.exists()
+    # A container that was killed during its start gets its name back at once.
+    marker.remove(make_run_dir(otp.NodeOptions(name="shop"), unique_name=True))
+    os.utime(starting / marker.MARKER, (1, 1))
+    assert run_dir.running() == []
+    assert not starting.exists()
+
+
 def test_a_later_node_of_the_same_name_replaces_the_report_of_an_exit(home: Path) -> None:
     marker.record_exit(make_run_dir(otp.NodeOptions(name="shop")), "web exited", [])
     marker.remove(make_run_dir(otp.NodeOptions(name="other")))
