@@ -36,6 +36,7 @@ _FIXED_PATHS = {
     "cluster": ("records_file",),
     "etcd": ("cert", "key", "ca"),
 }
+_LATER_CLUSTER_FIELDS = ("discover",)
 _NO_CLUSTER = "null"
 _NO_ALERTS = "None"
 
@@ -55,11 +56,20 @@ def with_paths(options: S, convert: Callable[[str], str]) -> S:
 def fixed_options(options: NodeOptions) -> dict[str, str]:
     """Returns the options that a reload cannot change, as text, to compare them."""
     fixed = {name: repr(getattr(options, name)) for name in _FIXED}
-    fixed["cluster"] = msgspec.json.encode(options.cluster).decode()
+    fixed["cluster"] = _cluster_text(options.cluster)
     fixed["alerts"] = _NO_ALERTS
     if options.alerts is not None:  # only a checksum, since it has secrets
         fixed["alerts"] = str(zlib.crc32(msgspec.json.encode(options.alerts)))
     return {**fixed, "logs": repr(options.logs or LogOptions())}
+
+
+def _cluster_text(cluster: object) -> str:
+    """Leaves out the later fields while they are unset, since 0.4.0 compares and decodes this."""
+    fields = msgspec.to_builtins(cluster)
+    for name in _LATER_CLUSTER_FIELDS:
+        if isinstance(fields, dict) and not fields.get(name):
+            fields.pop(name, None)
+    return msgspec.json.encode(fields).decode()
 
 
 def cluster_of(declared: Declared) -> ClusterOptions | None:
