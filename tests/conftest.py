@@ -27,6 +27,8 @@ from tests.shared_node import Grow, SharedNode
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
+    from tests.kubernetes_server import ApiServer, Pod
+
 # On a busy machine, a writer that works can need longer than a site waits for it.
 os.environ.setdefault("BALLOT_WRITER_SECONDS", "3")
 
@@ -108,6 +110,28 @@ def on_shared_node(shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv(RUNS_DIR, shared_node.runs)
     yield shared_node.grow
     shared_node.clear()
+
+
+@pytest.fixture(scope="session")
+def api_server(no_orphans: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    """A Kubernetes API server, for tests with `kubernetes_server.MARKS`."""
+    from tests import kubernetes_server  # few runs need its imports
+
+    with kubernetes_server.api_server(tmp_path_factory.mktemp("kubernetes")) as server:
+        yield server
+
+
+@pytest.fixture
+def pod(
+    api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> Pod:
+    """Makes this process, and all that it starts, act as a pod in a new namespace."""
+    from tests.kubernetes_server import Pod
+
+    pod = Pod(api_server, tmp_path_factory.mktemp("account"))
+    for name, value in pod.environ.items():
+        monkeypatch.setenv(name, value)
+    return pod
 
 
 @pytest.fixture

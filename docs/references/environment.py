@@ -66,6 +66,8 @@ OTP: Final[Tables] = {
         "OTP_RUNS_DIR": "The folder for the run directories of nodes, and for their saved state, "
         "such as which children are kept stopped. By default, run directories are in "
         "`/tmp/otp-UID`. Use the same value for the node and for the commands.",
+        "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
+        "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
     },
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",
@@ -121,6 +123,8 @@ OTP: Final[Tables] = {
         "XDG_RUNTIME_DIR": "A fallback for run directories, if `/tmp/otp-UID` cannot be used.",
         "XDG_CONFIG_HOME": "`otp install-service` writes user units to `systemd/user` below this "
         "folder. The default is `~/.config`.",
+        "KUBERNETES_SERVICE_HOST KUBERNETES_SERVICE_PORT": "Set by Kubernetes. With "
+        "`cluster.kubernetes`, the node finds the API server at this address.",
         "SUDO_USER": "Set by sudo. It is the default for `--run-as` of `otp install-service`.",
     },
 }

@@ -36,7 +36,7 @@ _FIXED_PATHS = {
     "cluster": ("records_file",),
     "etcd": ("cert", "key", "ca"),
 }
-_LATER_CLUSTER_FIELDS = ("discover",)
+_LATER_CLUSTER_FIELDS = ("discover", "kubernetes")
 _NO_CLUSTER = "null"
 _NO_ALERTS = "None"
 

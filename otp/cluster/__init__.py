@@ -14,7 +14,7 @@ tells the others, which send their waiting calls. The board's version is the fen
 MODULES.
 board         the record: members, their slots, and the runs of jobs
 rule          what a session writes to the board, and when
-store         saves the board in etcd or in a file
+store         saves the board in etcd, in a Lease of Kubernetes, or in a file
 lease_holder  the process that applies the rule
 enforcer      its deadline, and the tripwires that kill the singletons
 messages      between a node and its lease holder

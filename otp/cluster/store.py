@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from otp.copies.etcd_members import MemberWatch
 
 REQUEST_SHARE: Final = 0.125
-"""The longest wait for one etcd member, as a share of the lease. It leaves time to try others."""
+"""The longest wait for one server, as a share of the lease. It leaves time to try others."""
 _ERROR_MESSAGES: Final = ErrorMessages(
     many="singletons",
     full_etcd="compact and defragment it, disarm its alarm, and set --auto-compaction-retention",
@@ -50,7 +50,14 @@ class BoardStore:
         self._etcd = None if config.etcd is None else EtcdOptions(**config.etcd)
         self._members: MemberWatch | None = None
         self.document: Document
-        if self._etcd is None:
+        if config.kubernetes:
+            from otp.copies.lease_document import LeaseDocument  # loads `ssl` and `http`
+
+            # Durable children use NAME/ROOT/PATH, and no path has an "@".
+            path = f"{config.kubernetes}/{root}/@cluster"
+            self.document = LeaseDocument(path, REQUEST_SHARE * config.lease)
+            self._name = f"leases/{self.document.name}"
+        elif self._etcd is None:
             self.document = FileDocument(config.records_file, root, _ERROR_MESSAGES, while_locked)
         else:
             self.document = _open_etcd(self._etcd, root, config.lease)

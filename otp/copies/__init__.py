@@ -33,6 +33,8 @@ etcd              the record store of several machines
 etcd_members      which members of etcd answer, and whether it is full
 documents         a JSON document in the record store, for the leases of a cluster
 etcd_document     such a document in etcd
+lease_document    such a document in a Lease of Kubernetes
+kubernetes_api    reads and writes one object of the Kubernetes API
 coordination      the process of each node that serves the record store
 directory         all records and nodes, and which log moves next
 """

@@ -75,6 +75,8 @@ def running(tree, **fields):
         (SINGLE, "node: {peers: {b: '127.0.0.1:1'}}", "`peers` but no `cluster`"),
         (SINGLE, "node: {cluster: {records_file: r, lease: 1s}}", "a lease of at least 2s"),
         (SINGLE, "node: {cluster: {}}", "exactly one record store"),
+        (SINGLE, "node: {cluster: {kubernetes: a, records_file: r}}", "exactly one record store"),
+        (SINGLE, "node: {cluster: {kubernetes: a/b}}", "a valid id"),
         (SINGLE, "node: {cluster: true}", "use a mapping such as"),
         (SINGLE, f"node: {{cluster: {{records_file: r, {ETCD}}}}}", "exactly one record store"),
         (SINGLE, "node: {cluster: {etcd: {endpoints: ['http://a']}}}", "not encrypted"),

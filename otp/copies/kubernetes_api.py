@@ -1,0 +1,242 @@
+"""A small client for the Kubernetes API, which acts as the service account of this pod."""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+import ssl
+import time
+from http import HTTPStatus
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from otp.copies.documents import Json
+from otp.copies.records import CoordinationError
+from otp.core.text import one_line
+
+ACCOUNT_VARIABLE: Final = "OTP_KUBERNETES_ACCOUNT"
+"""The environment variable with a folder that replaces `ACCOUNT_FOLDER`."""
+ACCOUNT_FOLDER: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
+BACKOFF_SHARE_MIN: Final = 0.125
+BACKOFF_SHARE_MAX: Final = 2.0
+"""The pause after a timeout of the Kubernetes API doubles up to this multiple of the timeout."""
+RETRY_AFTER_SECONDS_MIN: Final = 1
+RETRY_AFTER_SECONDS_MAX: Final = 30
+"""The longest pause that a Kubernetes API server gets when it throttles requests."""
+REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The largest reply of the Kubernetes API that is read."""
+MAYBE_SAVED: Final = "the change may have been saved; check the API server"
+
+_CHECK_SERVER: Final = "check the API server, and that a NetworkPolicy lets this pod reach it"
+_MOUNT_ACCOUNT: Final = "give the pod a service account, with `automountServiceAccountToken: true`"
+_QUOTED_CHARS: Final = 300
+
+
+class _Details(msgspec.Struct, frozen=True):
+    name: str = ""
+
+
+class _Metadata(msgspec.Struct, frozen=True):
+    name: str = ""
+    resource_version: str = msgspec.field(default="", name="resourceVersion")
+
+
+class _Summary(msgspec.Struct, frozen=True):
+    """The fields that tell an object, or the `Status` of a failure, from a proxy's page."""
+
+    metadata: _Metadata = _Metadata()
+    details: _Details = _Details()
+    message: str = ""
+
+
+class _Reply(NamedTuple):
+    status: int
+    reason: str
+    retry_after: str
+    body: bytes
+
+
+class KubernetesObject:
+    """The object `name` in this pod's namespace. Its methods can raise `CoordinationError`.
+
+    `timeout` limits each wait for the server. After a timeout, and while the server throttles, the
+    methods fail at once for a while: the caller stays responsive, and the server gets a rest.
+    """
+
+    def __init__(self, api_version: str, resource: str, name: str, timeout: float) -> None:
+        self._api_version = api_version
+        self._resource = resource
+        self._name = name
+        self._timeout = timeout
+        self._account = Path(os.environ.get(ACCOUNT_VARIABLE) or ACCOUNT_FOLDER)
+        self._connection: HTTPSConnection | None = None
+        self._backoff_share = BACKOFF_SHARE_MIN
+        self._paused_until = 0.0
+        self._pause_cause = ""
+
+    def get(self) -> Json | None:
+        """Returns the object, or None. Without a `resourceVersion`, a GET is a consistent read."""
+        return self._request("GET", None, HTTPStatus.NOT_FOUND)
+
+    def create(self, content: Json) -> bool:
+        """Returns False if the object exists."""
+        return self._request("POST", content, HTTPStatus.CONFLICT) is not None
+
+    def replace(self, content: Json) -> bool:
+        """Saves an edited result of `get`. Returns False if it was changed or deleted since.
+
+        Keep all its metadata. `resourceVersion` makes this a compare-and-swap, and without `uid`,
+        the server would create a deleted Lease again.
+        """
+        return self._request("PUT", content, HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND) is not None
+
+    def close(self) -> None:
+        """Closes the connection. The next request opens another."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def error(self, problem: str, remedy: str) -> CoordinationError:
+        """Returns an error that names the object as `kubectl` accepts it."""
+        return CoordinationError(f"{self._resource}/{self._name}", problem, remedy)
+
+    def _request(self, method: str, content: Json | None, *expected: HTTPStatus) -> Json | None:
+        """Returns the object, or None for an `expected` failure."""
+        reply = self._send_unthrottled(method, content)
+        try:
+            summary = msgspec.json.decode(reply.body, type=_Summary)
+        except (msgspec.MsgspecError, UnicodeError):
+            summary = _Summary()
+        # Only a reply that names the object counts: the 404 of a proxy is not an empty store.
+        is_object = summary.metadata.name == self._name and summary.metadata.resource_version
+        if reply.status in (HTTPStatus.OK, HTTPStatus.CREATED) and is_object:
+            return msgspec.json.decode(reply.body, type=Json)
+        if reply.status in expected and summary.details.name == self._name:
+            return None
+        raise self._refusal(reply, summary.message, is_write=content is not None)
+
+    def _refusal(self, reply: _Reply, message: str, *, is_write: bool) -> CoordinationError:
+        text = one_line(message or reply.reason)[:_QUOTED_CHARS]
+        problem = f"the API server answered {reply.status}: {text}"
+        if reply.status == HTTPStatus.UNAUTHORIZED:
+            problem = f"the API server does not accept the token in {self._account}"
+            remedy = "a token ends when its pod or service account is deleted, so replace this pod"
+        elif reply.status == HTTPStatus.FORBIDDEN and " cannot " in message:  # not a quota
+            remedy = (
+                "bind the pod's service account to a Role that allows get, create and update on "
+                f"{self._resource}"
+            )
+        elif HTTPStatus.BAD_REQUEST <= reply.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            remedy = "check the pod's namespace, with its quotas and policies"
+        else:
+            self.close()  # a new connection may reach another API server
+            remedy = MAYBE_SAVED if is_write else _CHECK_SERVER
+        return self.error(problem, remedy)
+
+    def _send_unthrottled(self, method: str, content: Json | None) -> _Reply:
+        """A throttled request had no effect, so even a write is sent again."""
+        give_up_at = time.monotonic() + self._timeout
+        while time.monotonic() >= self._paused_until:
+            reply = self._send(method, content)
+            if reply.status != HTTPStatus.TOO_MANY_REQUESTS:
+                return reply
+            seconds = _retry_seconds(reply.retry_after)
+            self._pause(seconds, "the API server is overloaded, and throttles requests (429)")
+            if self._paused_until <= give_up_at:
+                time.sleep(seconds)
+        raise self.error(self._pause_cause, _CHECK_SERVER)
+
+    def _send(self, method: str, content: Json | None) -> _Reply:
+        # The kubelet replaces the token while the pod runs, so it is read for each request.
+        is_reused = self._connection is not None
+        connection = self._connection or self._new_connection()
+        headers = {
+            "Authorization": f"Bearer {self._read_account('token')}",
+            "Accept": "application/json",
+            "Content-Type": "application/json",
+            "User-Agent": "otp",
+        }
+        namespace = quote(self._read_account("namespace"), safe="")
+        url = f"/apis/{self._api_version}/namespaces/{namespace}/{self._resource}"
+        if method != "POST":
+            url += f"/{self._name}"
+        body = None if content is None else msgspec.json.encode(content)
+        self._connection = connection
+        try:
+            connection.request(method, url, body, headers)
+            with connection.getresponse() as response:
+                retry_after = response.getheader("Retry-After", "")
+                received = response.read(REPLY_BYTES_MAX)
+                if response.length or len(received) == REPLY_BYTES_MAX:
+                    raise HTTPException("the reply is incomplete or too large")
+        except (OSError, HTTPException) as error:
+            self.close()
+            # The server closes idle connections. A write is never repeated: if the first one was
+            # saved, the second would conflict with it, and the caller would apply its change twice.
+            if is_reused and content is None and not isinstance(error, TimeoutError):
+                return self._send(method, content)
+            raise self._no_reply(connection, error, is_write=content is not None) from error
+        self._backoff_share = BACKOFF_SHARE_MIN
+        return _Reply(response.status, response.reason, retry_after, received)
+
+    def _no_reply(
+        self, connection: HTTPSConnection, error: Exception, *, is_write: bool
+    ) -> CoordinationError:
+        server = f"the API server at {connection.host}, port {connection.port}"
+        if isinstance(error, ssl.SSLCertVerificationError):
+            problem = f"cannot verify the certificate of {server} ({error.verify_message})"
+            return self.error(problem, f"check {self._account / 'ca.crt'}")
+        problem = f"no reply from {server} ({one_line(str(error))[:_QUOTED_CHARS]})"
+        if isinstance(error, TimeoutError):
+            problem = f"no reply from {server}, within {self._timeout:g} s"
+            # Each new connection costs a slow server a TLS handshake, from all pods at once.
+            self._pause(self._backoff_share * self._timeout * random.uniform(0.5, 1), problem)
+            self._backoff_share = min(2 * self._backoff_share, BACKOFF_SHARE_MAX)
+        return self.error(problem, MAYBE_SAVED if is_write else _CHECK_SERVER)
+
+    def _pause(self, seconds: float, cause: str) -> None:
+        self._paused_until = time.monotonic() + seconds
+        self._pause_cause = cause
+
+    def _new_connection(self) -> HTTPSConnection:
+        host = os.environ.get("KUBERNETES_SERVICE_HOST", "").strip("[]")
+        port = os.environ.get("KUBERNETES_SERVICE_PORT", "")
+        if not re.fullmatch(r"[\w.:-]+ \d{1,5}", f"{host} {port}", re.ASCII):
+            raise self.error(
+                "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no API server",
+                "run this node in a pod, or replace `kubernetes` by `etcd` or `records_file`",
+            )
+        self._read_account("token")  # without the folder, this is the clearest error
+        # From Python 3.13 on, `create_default_context` refuses the authorities of older clusters.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        authority = self._account / "ca.crt"
+        try:
+            context.load_verify_locations(authority)
+        except OSError as error:
+            problem = f"cannot use {authority} ({error.strerror})"
+            raise self.error(problem, _MOUNT_ACCOUNT) from error
+        # With the port apart, an IPv6 address needs no brackets.
+        return HTTPSConnection(host, int(port), timeout=self._timeout, context=context)
+
+    def _read_account(self, name: str) -> str:
+        path = self._account / name
+        try:
+            content = path.read_bytes().strip()
+        except OSError as error:
+            raise self.error(f"cannot read {path} ({error.strerror})", _MOUNT_ACCOUNT) from error
+        if not re.fullmatch(rb"[!-~]+", content):
+            raise self.error(f"{path} does not contain a {name}", _MOUNT_ACCOUNT)
+        return content.decode()
+
+
+def _retry_seconds(retry_after: str) -> int:
+    """Reads the header `Retry-After`, in which the API server sends whole seconds."""
+    try:
+        return min(max(int(retry_after), RETRY_AFTER_SECONDS_MIN), RETRY_AFTER_SECONDS_MAX)
+    except ValueError:
+        return RETRY_AFTER_SECONDS_MIN
