@@ -35,7 +35,14 @@ Signer: TypeAlias = tuple[x509.Certificate, ec.EllipticCurvePrivateKey]
 """A certificate and its key."""
 
 
-def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str]) -> list[Path]:
+def make(
+    folder: Path,
+    nodes: Sequence[str],
+    *,
+    days: int,
+    hosts: Sequence[str],
+    patterns: Sequence[str] = (),
+) -> list[Path]:
     """Creates NODE.pem and NODE.key for each node, and ca.pem and ca.key if missing; all 0600.
 
     Returns the created files. Raises OtpError if one exists; then nothing is created.
@@ -52,11 +59,11 @@ def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str])
         _write(folder, AUTHORITY, *_new("otp test authority", AUTHORITY_DAYS, extensions))
     authority = _load(folder)
     for node in nodes:
-        uri: x509.GeneralName = x509.UniformResourceIdentifier(uri_of(node))
+        uris = [x509.UniformResourceIdentifier(uri_of(name)) for name in (node, *patterns)]
         both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         issuer_key = authority[1].public_key()
         extensions = [
-            (x509.SubjectAlternativeName([uri, *map(_host, hosts)]), False),
+            (x509.SubjectAlternativeName([*uris, *map(_host, hosts)]), False),
             (x509.BasicConstraints(ca=False, path_length=None), True),
             (_usage(signs_certificates=False), True),
             (x509.ExtendedKeyUsage(both), False),

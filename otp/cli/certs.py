@@ -30,6 +30,11 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
         "check node names)"
     )
     parser.add_argument("--host", action="append", default=[], metavar="HOST", help=text)
+    text = (
+        "also make the certificates valid for all nodes whose name begins like this, such as "
+        "'web-*'; only nodes with `discover` accept that"
+    )
+    parser.add_argument("--pattern", action="append", default=[], metavar="PREFIX*", help=text)
     text = "extend the existing certificates of these nodes; their keys and hosts stay the same"
     parser.add_argument("--renew", action="store_true", help=text)
     text = "extend ca.pem to ten years from now; existing certificates keep working"
@@ -45,6 +50,14 @@ def _run(arguments: argparse.Namespace) -> None:
     renews = arguments.renew or arguments.renew_authority
     if renews and arguments.host:
         raise UsageError("--host: a renewal keeps the hosts; to change them, create new files")
+    if renews and arguments.pattern:
+        raise UsageError("--pattern: a renewal keeps them; to change them, create new files")
+    for pattern in arguments.pattern:
+        if rules.ID(pattern) or pattern.find("*") != len(pattern) - 1:
+            raise UsageError(
+                f"--pattern {pattern!r} is not the start of a name followed by one *; "
+                "write it in quotes, such as 'web-*'"
+            )
     for node in nodes:
         if problem := rules.ID(node):
             raise UsageError(f"--node: {problem}")
@@ -68,7 +81,13 @@ def _run(arguments: argparse.Namespace) -> None:
             arguments.folder, days | dict.fromkeys(nodes, arguments.days), may_shorten=False
         )
     else:
-        made = make(arguments.folder, nodes, days=arguments.days, hosts=arguments.host)
+        made = make(
+            arguments.folder,
+            nodes,
+            days=arguments.days,
+            hosts=arguments.host,
+            patterns=arguments.pattern,
+        )
     files = [str(file) for file in made]
     print_answer(arguments, files, *files)
     now = time.time()
@@ -86,6 +105,8 @@ CERTS = Command(
 examples:
   otp certs certs --node a --node b      creates ca.pem, ca.key, a.pem, a.key, b.pem, b.key
   otp certs certs --node c --days 30     adds a node, signed by the same certificate authority
+  otp certs certs --node web --pattern 'web-*'
+                                         creates web.pem and web.key for web-0, web-x7k2p and so on
   otp certs certs --renew --node a       replaces a.pem; a running node loads it by itself
   otp certs certs --renew-authority      replaces ca.pem
 

@@ -23,6 +23,7 @@ manager       starts and stops the node's singletons, as the board says
 local         their state in the node's supervisors
 placement     what the node claims and releases
 jobs          when a scheduled singleton runs
+discovery     the addresses of the other nodes, with `discover`
 moves         why a singleton has moved
 report        the node's release and health, for the board
 """

@@ -28,6 +28,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `wants`, `holds`, `resigned`, `report`: see `Claim`.
     - `beat`: the version of the board that this session wrote last.
     - `records_jobs`: it reports the results of its `runs`, which older versions do not.
+    - `address`: with `discover`, where other nodes reach it, or "" without `listen`. Else None.
     """
 
     node: str
@@ -40,6 +41,16 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     report: NodeReport | None = None
     beat: int = 0
     records_jobs: bool = False
+    address: str | None = None
+
+    @property
+    def discovers(self) -> bool:
+        """Whether the node has `discover`."""
+        return self.address is not None
+
+    def has_other_authkey(self, other: Member) -> bool:
+        """Returns whether both nodes have an authkey, but not the same one."""
+        return bool(self.authkey_hash) and other.authkey_hash not in ("", self.authkey_hash)
 
     def mask(self, path: str) -> int:
         """Returns the slots of a singleton that this session holds."""

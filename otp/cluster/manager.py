@@ -16,13 +16,14 @@ from weakref import WeakKeyDictionary
 from msgspec.structs import replace
 
 from otp.cluster.board import Board, Claim
+from otp.cluster.discovery import Discovery
 from otp.cluster.jobs import GIVEN_UP, Jobs
 from otp.cluster.local import LocalSingletons, has_keys, is_scheduled, ordinary_jobs
 from otp.cluster.moves import REASONS, Moves
 from otp.cluster.placement import Local, Placement, State
 from otp.cluster.reach import Reach
 from otp.cluster.report import Reporter
-from otp.cluster.session import Listener, Session
+from otp.cluster.session import Listener, Session, member_of
 from otp.core.cluster import ClusterView, NodeReport
 from otp.core.frames import Failure, NodeConfig
 from otp.core.reactor import Reactor
@@ -63,6 +64,8 @@ class Routes(Protocol):
         held: Mapping[str, int],
         board_id: str,
     ) -> None: ...
+
+    def discover(self, found: dict[str, str]) -> None: ...
 
 
 class _StartByHand:
@@ -114,7 +117,9 @@ class ClusterManager:
         self._placement = Placement(config.name, self.lease)
         self._jobs = Jobs(skipped=self._skipped)
         self._moves = Moves(config.name)
-        self._reach = Reach(config.name, config.peers)
+        self._reach = Reach(config.name, config.peers, discovers=config.cluster.discover)
+        self._discovers = config.cluster.discover
+        self._discovery = Discovery(member_of(config), encrypted=config.is_encrypted)
         self._session = new_session(config, self._reactor, self)
         self._history = history
         history.publish = self._session.poke
@@ -188,6 +193,9 @@ class ClusterManager:
         self._has_lease = own is not None
         if own is not None:
             self._renewed_at = now
+        if self._discovers:
+            found = self._discovery.observe(board, self._session.id, self._routes.connected)
+            self._routes.discover(found)
         # A node without `listen` expects no connections, and one that boots has none yet.
         can_connect = self._config.listen and self._supervisors.at("") is not None
         specs = self._local.specs if can_connect else {}
@@ -426,10 +434,11 @@ class ClusterManager:
             holds = self._placement.held if member.node == self._config.name else member.holds
             for address, mask in holds.items():
                 holders.setdefault(address, {})[member.node] = mask.bit_count()
+        found = self._discovery.still_running(self._routes.connected)
         return ClusterView(
             node=self._config.name,
             lease=self.lease,
-            peers=tuple(self._config.peers),
+            peers=tuple(dict.fromkeys((*self._config.peers, *found))),
             singletons=tuple(specs),
             keyed=tuple(address for address, spec in specs.items() if has_keys(spec)),
             members=members,
@@ -446,6 +455,7 @@ class ClusterManager:
             silent=self._moves.silent(now),
             unconnected=self._reach.unconnected(self._routes.connected, now),
             dead_etcd=self._session.dead_etcd,
+            discover=self._discovers,
         )
 
     def conditions(self) -> list[Condition]:

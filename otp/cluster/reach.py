@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from otp.cluster.board import Board
+from otp.cluster.board import Board, Member
 from otp.core.tree import WireChild
 from otp.supervisor.events import ChildTree
 
@@ -19,22 +19,28 @@ def takes_calls(spec: ChildTree) -> bool:
 class Reach:
     """Remembers since when each such member has had no connection to `node`."""
 
-    def __init__(self, node: str, peers: Collection[str]) -> None:
+    def __init__(self, node: str, peers: Collection[str], *, discovers: bool = False) -> None:
         self._node = node
         self._peers = peers
+        self._discovers = discovers
         self._since: dict[str, float] = {}
 
     def observe(
         self, board: Board, specs: Mapping[str, ChildTree], connected: Collection[str], now: float
     ) -> None:
-        """Takes each new board. Nodes that do not list each other are not meant to connect."""
+        """Takes each new board."""
         self._since = {
             member.node: self._since.get(member.node, now)
             for member in board.members.values()
             if member.node != self._node and member.node not in connected
-            if member.node in self._peers or self._node in member.peers
+            if self._should_connect(member)
             if any(member.mask(address) and takes_calls(spec) for address, spec in specs.items())
         }
+
+    def _should_connect(self, member: Member) -> bool:
+        if self._discovers and member.discovers:
+            return True
+        return member.node in self._peers or self._node in member.peers
 
     def unconnected(self, connected: Collection[str], now: float) -> dict[str, float]:
         """Returns the seconds for which each of those members has had no connection."""

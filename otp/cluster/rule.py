@@ -253,12 +253,14 @@ def _conflicts(own: Member, others: dict[str, Member]) -> dict[str, str]:
     remedy = "give each cluster its own `prefix` in etcd, or its own `records_file`"
     conflicts = {}
     for session, other in others.items():
-        if names.isdisjoint((own.node, *own.peers)):
+        both_discover = own.discovers and other.discovers
+        if not both_discover and names.isdisjoint((own.node, *own.peers)):
             conflicts[session] = (
                 f"the record store belongs to another cluster ({', '.join(sorted(names))}); "
-                f"list those nodes in `peers`, or {remedy}"
+                "to join it, set `discover: true` on all nodes, or list those nodes in `peers`; "
+                f"to run every singleton again in a separate cluster, {remedy}"
             )
-        elif own.authkey_hash and other.authkey_hash not in ("", own.authkey_hash):
+        elif own.has_other_authkey(other):
             conflicts[session] = (
                 "the record store belongs to another cluster, whose nodes have a different "
                 f"authkey; use the same `authkey_file`, or {remedy}"

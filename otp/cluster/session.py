@@ -61,12 +61,7 @@ class Session:
         assert config.cluster is not None, "only the nodes of a cluster have a lease"
         self._cluster = config.cluster
         self._root = config.root.id
-        self._member = Member(
-            node=config.name,
-            lease=config.cluster.lease,
-            peers=tuple(config.peers),
-            authkey_hash=_authkey_hash(config),
-        )
+        self._member = member_of(config)
         self._reactor = reactor
         self._listener = listener
         self._decoder = msgspec.json.Decoder(messages.ToNode)
@@ -235,6 +230,18 @@ class Session:
         self._deadline = None
         self._is_near_deadline = False
         self.pid = 0
+
+
+def member_of(config: NodeConfig) -> Member:
+    """Returns the part of a node's entry on the board that never changes."""
+    assert config.cluster is not None, "only the nodes of a cluster have an entry"
+    return Member(
+        node=config.name,
+        lease=config.cluster.lease,
+        peers=tuple(config.peers),
+        authkey_hash=_authkey_hash(config),
+        address=config.address if config.cluster.discover else None,
+    )
 
 
 def _authkey_hash(config: NodeConfig) -> str:

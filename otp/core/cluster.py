@@ -70,6 +70,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     """The members that hold something to call, with the seconds that they have no connection."""
     dead_etcd: tuple[str, ...] = ()
     """The endpoints of the record store that do not answer."""
+    discover: bool = False
+    """Whether nodes can come and go without being in `peers`."""
 
     @property
     def is_joining(self) -> bool:

@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote
 
 from otp.core.errors import StartError
 from otp.core.frames import TlsPem
+from otp.core.node_names import NodeNames
 from otp.core.requests import Validity
 from otp.core.system.key_files import read_key_file
 from otp.core.system.linux import create_memory_file
@@ -52,9 +53,10 @@ class TlsSocket(ssl.SSLSocket):
 
 
 class Tls:
-    """Starts handshakes with the certificate of one node."""
+    """Starts handshakes with the certificate of one node. See `NodeNames` for `patterns`."""
 
-    def __init__(self, pem: TlsPem) -> None:
+    def __init__(self, pem: TlsPem, *, patterns: bool = False) -> None:
+        self.patterns = patterns
         self.load(pem)
 
     def load(self, pem: TlsPem) -> None:
@@ -67,7 +69,8 @@ class Tls:
         context = self._accepting if accepting else self._connecting
         try:
             return TlsHandshake(
-                context.wrap_socket(sock, server_side=accepting, do_handshake_on_connect=False)
+                context.wrap_socket(sock, server_side=accepting, do_handshake_on_connect=False),
+                patterns=self.patterns,
             )
         except OSError as error:
             sock.close()
@@ -77,10 +80,11 @@ class Tls:
 class TlsHandshake:
     """One handshake. `sock` replaces the plain socket; `names` are the nodes of the certificate."""
 
-    def __init__(self, sock: ssl.SSLSocket) -> None:
+    def __init__(self, sock: ssl.SSLSocket, *, patterns: bool) -> None:
         self.sock = sock
         self.done = False
-        self.names: frozenset[str] = frozenset()
+        self.names = NodeNames()
+        self._patterns = patterns
 
     def advance(self) -> bool:
         """Continues. Returns True if the socket must be writable first. Raises ProtocolError."""
@@ -93,7 +97,7 @@ class TlsHandshake:
         except OSError as error:
             raise ProtocolError(reason(error)) from error
         self.done = True
-        self.names = names_in(self.sock.getpeercert() or {})
+        self.names = names_in(self.sock.getpeercert() or {}, patterns=self._patterns)
         return False
 
 
@@ -108,18 +112,19 @@ def reason(error: OSError) -> str:
 
 def uri_of(node: str) -> str:
     """Returns the URI of a node in a certificate."""
-    return SCHEME + quote(node, safe="")
+    return SCHEME + quote(node, safe="*")
 
 
-def names_in(certificate: object) -> frozenset[str]:
+def names_in(certificate: object, *, patterns: bool) -> NodeNames:
     """Returns the nodes of a certificate, which `ssl` has decoded."""
     assert isinstance(certificate, dict)
     uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
     named = [unquote(uri.removeprefix(SCHEME)) for uri in uris if uri.startswith(SCHEME)]
-    if not named:
-        fields = [field for group in certificate.get("subject", ()) for field in group]
-        named = [value for key, value in fields if key == "commonName"]
-    return frozenset(named)
+    if named:
+        prefixes = frozenset(name.removesuffix("*") for name in named if name.endswith("*"))
+        return NodeNames(frozenset(named), prefixes, accepts_patterns=patterns)
+    fields = [field for group in certificate.get("subject", ()) for field in group]
+    return NodeNames(frozenset(value for key, value in fields if key == "commonName"))
 
 
 def read_tls_files(cert: str, key: str, ca: str) -> TlsPem:
@@ -137,7 +142,9 @@ def _read_pem(path: str, *, secret: bool = False) -> bytes:
     return data
 
 
-def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...]:
+def checked_chain(
+    pem: TlsPem, file: str, node: str = "", *, patterns: bool = False
+) -> tuple[Validity, ...]:
     """Tests a certificate by a handshake with itself, and returns `chain_of` it.
 
     Raises StartError for `file` if other nodes would refuse it, or if it is not for `node`.
@@ -145,16 +152,21 @@ def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...
     chain: tuple[Validity, ...] = ()
     try:
         chain = chain_of(pem)
-        names = names_in(_handshake_with_itself(pem, checks_time=True))
+        names = names_in(_handshake_with_itself(pem, checks_time=True), patterns=patterns)
     except ProtocolError as error:
         problem = _time_problem(chain, time.time())
         refusal = StartError(who=file, reason=problem or str(error))
         if problem:
             refusal.args = (f"cannot use {file}: {problem}",)
         raise refusal from error
-    if node and node not in names:
-        problem = f"the certificate is for {', '.join(sorted(names)) or 'no node'}, not for {node}"
-        raise StartError(who=file, reason=problem)
+    if node and not names.covers(node):
+        remedy = names.pattern_advice(node) or (
+            f"; it needs the URI {uri_of(node)} among its subject alternative names"
+        )
+        problem = f"the certificate is for {names}, not for {node}{remedy}"
+        refusal = StartError(who=file, reason=problem)
+        refusal.args = (f"cannot use {file}: {problem}",)
+        raise refusal
     return chain
 
 

@@ -19,6 +19,7 @@ import struct
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING
 
+from otp.core.node_names import NodeNames
 from otp.core.reactor import Reactor
 from otp.core.transport import FRAME_BYTES_MAX, FrameSocket, ProtocolError
 
@@ -205,7 +206,7 @@ class ConnectionHandshake:
         done: Callable[[ConnectionHandshake, str], None],
     ) -> None:
         sock.setblocking(False)
-        self.certificate_names: frozenset[str] | None = None
+        self.certificate_names: NodeNames | None = None
         self.channel = FrameSocket(sock, frame_bytes_max=HANDSHAKE_FRAME_BYTES_MAX)
         self._reactor, self._sock, self._done = reactor, sock, done
         self._tls, self._accepting = tls, accepting

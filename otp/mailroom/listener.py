@@ -6,6 +6,7 @@ import socket
 from collections.abc import Callable, Iterator, Sized
 from typing import TYPE_CHECKING, Any
 
+from otp.core.node_names import NodeNames
 from otp.core.reactor import Reactor
 from otp.core.transport import FrameSocket, accept_connections, is_same_user
 from otp.mailroom.handshake import ConnectionHandshake
@@ -35,7 +36,7 @@ class Listener:
         authkey: bytes,
         tls: Tls | None,
         clients: Sized,
-        accepted: Callable[[FrameSocket, str, frozenset[str] | None], None],
+        accepted: Callable[[FrameSocket, str, NodeNames | None], None],
         rejected: Callable[[str, str], None],
     ) -> None:
         self._reactor, self._authkey, self._tls = reactor, authkey, tls

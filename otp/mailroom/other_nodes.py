@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from otp.core.codec import encode
@@ -63,6 +64,8 @@ class OtherNodes:
         self._reactor, self._config, self._tls, self._outbox = reactor, config, tls, outbox
         self._connected, self._lost = connected, lost
         self._configured: dict[str, str] = {}
+        self._found: dict[str, str] = {}
+        self._departed: set[str] = set()  # no longer found, but still connected
         self._connects_to_all = False
         self._is_name_taken = False
         self._peers: dict[str, Peer] = {}
@@ -110,9 +113,50 @@ class OtherNodes:
     def connect_to_all(self) -> None:
         """Connects to all configured nodes, and reconnects when a connection is lost."""
         self._connects_to_all = True
-        for name in self._configured:
+        for name in (*self._configured, *self._found):
             if name in self._peers:
                 self._peers[name].keep_connected()
+
+    def discover(self, found: dict[str, str]) -> None:
+        """Stays connected to the nodes in the record store. The configured addresses win.
+
+        A node that is no longer there is forgotten once its connection is lost. Until then it may
+        only have lost its lease, and still serve its durable copies.
+        """
+        before = self._found
+        self._found = dict(islice(found.items(), PEERS_MAX))
+        self._departed |= before.keys()
+        self._departed -= {*self._found, *self._configured}
+        for name in [*self._departed]:
+            if (peer := self._peers.get(name)) is not None and peer.endpoint is None:
+                self._forget(name)
+        for name, address in self._found.items():
+            # If the entry is the same, a hello may have brought a newer address.
+            if name in self._configured or address == before.get(name):
+                continue
+            peer = self._peers.get(name) or self._add(name, address)
+            peer.configured = True
+            if peer.address != address:
+                peer.address = address
+                peer.disconnect("its address has changed")
+            peer.reset_backoff()
+            peer.keep_connected()
+
+    def _forget(self, name: str) -> None:
+        self._departed.discard(name)
+        peer = self._peers[name]
+        peer.stop_reconnecting()
+        peer.disconnect("it has left the cluster")
+        del self._peers[name]
+
+    def _has_room(self) -> bool:
+        """Whether a node fits that is known only by its hello. Generated names never return."""
+        if self._config.discover and len(self._peers) >= PEERS_MAX:
+            for name, peer in self._peers.items():
+                if not peer.configured and peer.endpoint is None:
+                    self._forget(name)
+                    break
+        return len(self._peers) < PEERS_MAX
 
     def set_name_taken(self, is_taken: bool) -> None:
         """Stops reconnecting while another node may have this one's name.
@@ -151,8 +195,8 @@ class OtherNodes:
             return "its hello has an invalid name or address"
         if self._configured.get(name) == "":
             return REMOVED
-        if names is not None and name not in names:
-            return f"its certificate is for {', '.join(sorted(names)) or 'no node'}, not {name}"
+        if names is not None and not names.covers(name):
+            return f"its certificate is for {names}, not {name}{names.pattern_advice(name)}"
         return ""
 
     def accept(self, endpoint: Endpoint, name: str, listen: str) -> None:
@@ -169,7 +213,7 @@ class OtherNodes:
         endpoint.kind, endpoint.node = "node", name
         self._incoming[name] = endpoint
         peer = self._peers.get(name)
-        if peer is None and listen and len(self._peers) < PEERS_MAX:
+        if peer is None and listen and self._has_room():
             peer = self._add(name, listen)
         if peer is not None:
             if listen and name not in self._configured:
@@ -199,6 +243,8 @@ class OtherNodes:
             peer.stop_reconnecting()
         self._lost(peer.name, unsent)
         self._close_incoming(peer.name, problem)
+        if peer.name in self._departed and peer.name not in self._configured:
+            self._forget(peer.name)
 
     def _close_incoming(self, node: str, problem: str) -> None:
         """Closes the connection from a node, so that the node also notices the loss."""

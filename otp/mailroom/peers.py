@@ -206,9 +206,9 @@ class OutgoingConnection:
         if self._finished:
             return
         names = handshake.certificate_names
-        if not problem and names is not None and self._node not in names:
-            listed = ", ".join(sorted(names)) or "no node"
-            problem = f"the certificate at {self._address} is for {listed}"
+        if not problem and names is not None and not names.covers(self._node):
+            advice = names.pattern_advice(self._node)
+            problem = f"the certificate at {self._address} is for {names}{advice}"
         if problem:
             self._finish(problem)
             return

@@ -25,8 +25,15 @@ class RenewingTls(Tls):
     People replace the three files one by one, so a broken set never replaces a working one.
     """
 
-    def __init__(self, pem: TlsPem, node: str, report: Callable[[TlsLoaded], object]) -> None:
-        super().__init__(pem)
+    def __init__(
+        self,
+        pem: TlsPem,
+        node: str,
+        report: Callable[[TlsLoaded], object],
+        *,
+        patterns: bool = False,
+    ) -> None:
+        super().__init__(pem, patterns=patterns)
         self._pem = pem
         self._chain = chain_of(pem)
         self._node = node
@@ -66,7 +73,7 @@ class RenewingTls(Tls):
         try:
             pem = read_tls_files(*self._pem.paths)
             if pem != self._pem:
-                chain = checked_chain(pem, pem.paths[0], self._node)
+                chain = checked_chain(pem, pem.paths[0], self._node, patterns=self.patterns)
                 self.load(pem)
                 self._pem = pem
                 self._chain = chain

@@ -33,7 +33,8 @@ class ConnectedNodes:
     ) -> None:
         self._report = report
         self._send = send
-        self._known = set(configured)  # and those that have been connected
+        self._configured = set(configured)
+        self._known = {*self._configured}  # and those that were found, or have been connected
         self._watchers: dict[str, None] = {}
         self._problems: dict[str, set[str]] = {}
         self.names: set[str] = set()
@@ -65,7 +66,15 @@ class ConnectedNodes:
 
     def configure(self, nodes: Iterable[str]) -> None:
         """Report problems with these nodes, too."""
-        self._known.update(nodes)
+        self._configured.update(nodes)
+        self._known |= self._configured
+
+    def discovered(self, nodes: Iterable[str]) -> None:
+        """Takes the nodes in the record store, and forgets those that have left for good."""
+        self._known = {*self._configured, *nodes, *self.names}
+        for table in (self._problems, self._expired_at):
+            for node in table.keys() - self._known:
+                del table[node]
 
     def connected(self, node: str) -> None:
         """Report a new connection, and notify the watchers."""

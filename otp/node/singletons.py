@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
 from otp.core.codec import encode_frame
-from otp.core.frames import ConnectToAll, Control, Envelope, NodeConfig, Owners, Post
+from otp.core.frames import ConnectToAll, Control, Envelope, NodeConfig, Owners, PeersFound, Post
 from otp.core.messages import NODE, parse_via
 from otp.core.requests import Whereis, WillRun
 from otp.core.singleton_addresses import (
@@ -27,15 +27,21 @@ Spec = WireChild | WireSupervisor
 class SingletonDirectory:
     """The node's side of `otp.mailroom.singletons`. Without `cluster`, it knows no singleton.
 
-    `send` sends a message to the mailroom.
+    `send` sends a message to the mailroom. `found` gets the nodes that `discover` has found.
     """
 
     def __init__(
-        self, config: NodeConfig, spawner: Spawner, send: Callable[[Control], bool]
+        self,
+        config: NodeConfig,
+        spawner: Spawner,
+        send: Callable[[Control], bool],
+        found: Callable[[Iterable[str]], None],
     ) -> None:
         self._node = config.name
         self._spawner = spawner
         self._send = send
+        self._found = found
+        self.found_peers: dict[str, str] = {}
         self._owners: Owners | None = None
         self._holders: Holders = {}
         self.peer_boards: dict[str, str] = {}
@@ -71,11 +77,20 @@ class SingletonDirectory:
             self._spawner.singleton_addresses = owners.addresses
             self._send(owners)
 
+    def discover(self, found: dict[str, str]) -> None:
+        """Takes the addresses of the other nodes on the board."""
+        self._found(found)
+        if found != self.found_peers:
+            self.found_peers = found
+            self._send(PeersFound(found))
+
     def mailroom_started(self) -> None:
         """Configures a new mailroom."""
         if self._owners is not None:
             self._send(self._owners)
             self._send(ConnectToAll())
+        if self.found_peers:
+            self._send(PeersFound(self.found_peers))
 
     def holders_changed(self, masks: Mapping[str, Mapping[str, bytes]]) -> None:
         """Takes the mailroom's view, so that a link leads to the same process as a call."""

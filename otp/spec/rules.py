@@ -152,6 +152,12 @@ def is_loopback(host_port: str) -> bool:
     return host in ("localhost", "::1") or host.startswith("127.")
 
 
+def is_wildcard(host_port: str) -> bool:
+    """Returns whether an address means "any host" or "any port", as 0.0.0.0 and [::] do."""
+    host, port = text.split_host_port(host_port)
+    return port == 0 or not host.removeprefix("::ffff:").strip("0.:")
+
+
 def target(parse: Callable[[str], Any]) -> Rule:
     """The address of a probe."""
 
