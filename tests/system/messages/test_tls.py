@@ -239,3 +239,28 @@ def test_certificates_are_never_overwritten(folder: Path, tmp_path: Path) -> Non
     (tmp_path / "ca.key").write_text("junk")
     with raises(otp.OtpError, "not a valid", "authority"):
         certificates.make(tmp_path, ["z"], days=1, hosts=[])
+
+
+def test_a_pattern_counts_only_with_discover(tmp_path: Path) -> None:
+    certificates.make(tmp_path, ["web"], days=1, hosts=[], patterns=["web-*"])
+    pem = TlsPem(*((tmp_path / name).read_bytes() for name in ("web.pem", "web.key", "ca.pem")))
+    assert checked_chain(pem, "file", "web-x7k2p", patterns=True)
+    with raises(otp.StartError, "cannot use file", "only on a node with `discover: true`"):
+        checked_chain(pem, "file", "web-x7k2p")
+    with raises(otp.StartError, "not for my-web-1", "needs the URI otp://my-web-1"):
+        checked_chain(pem, "file", "my-web-1", patterns=True)
+
+
+@pytest.mark.long
+def test_a_node_without_discover_refuses_a_pattern_in_both_directions(
+    cluster: Cluster, folder: Path, tmp_path: Path
+) -> None:
+    certificates.make(folder, ["pattern"], days=1, hosts=[], patterns=["b*"])
+    a = cluster.start("a")
+    advice = "a pattern counts only on a node with `discover: true`"
+    with a.expect(otp.StrangerRejected) as rejected:
+        store = otp.ClusterOptions(records_file=str(tmp_path / "records"), discover=True)
+        cluster.start("b", tls=files(folder, "pattern"), cluster=store)
+    assert advice in rejected.report.text
+    with a.expect(otp.PeerDown), pytest.raises(otp.NodeDown):
+        a.call("counter@b", w.Add(1))

@@ -22,13 +22,17 @@ class Account(otp.Durable):
 """
 
 
-def wait(check):
-    return eventually(check, within=WAIT_SECONDS_MAX, ignoring=(otp.OtpError, OSError))
+def wait_for(wanted, read):
+    def check():
+        assert read() == wanted
+        return True
+
+    eventually(check, within=WAIT_SECONDS_MAX, ignoring=(AssertionError, otp.OtpError, OSError))
 
 
-def members(nodes, name):
-    status = nodes[name].cluster_status()
-    return status.ok and "".join(status.nodes)
+def members(nodes):
+    status = nodes["a"].cluster_status()
+    return status.problems or "".join(status.nodes)
 
 
 def peers_in_metrics(port):
@@ -36,7 +40,7 @@ def peers_in_metrics(port):
     with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=WAIT_SECONDS_MAX) as page:
         lines = page.read().decode().splitlines()
     rows = (line for line in lines if line.startswith("otp_peer_up{"))
-    return {row.split('peer="')[1][0]: row[-1] for row in rows}
+    return {row.split('peer="')[1][0]: float(row.split()[-1]) for row in rows}
 
 
 @pytest.mark.long
@@ -64,16 +68,16 @@ def test_nodes_come_move_and_go_without_a_restart_of_the_others(tmp_path):
         nodes.start("a")
         assert nodes.holder("actor") == "a"
         nodes.start("bc")
-        wait(lambda: members(nodes, "a") == "abc")
+        wait_for("abc", lambda: members(nodes))
         assert nodes.ref("c", "actor").node() == "a"
         assert deposit("b") == "1"
 
         nodes.stop("b")
         nodes.stop("c")
-        wait(lambda: peers_in_metrics(metrics) == {})
+        wait_for({}, lambda: peers_in_metrics(metrics))
         b["listen"], c["listen"] = c["listen"], b["listen"]
         nodes.start("bc")
-        wait(lambda: peers_in_metrics(metrics) == {"b": "1", "c": "1"})
-        wait(lambda: members(nodes, "a") == "abc")
+        wait_for({"b": 1, "c": 1}, lambda: peers_in_metrics(metrics))
+        wait_for("abc", lambda: members(nodes))
         assert deposit("a") == "2"
         assert len(nodes.starts("actor")) == 1
