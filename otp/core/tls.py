@@ -16,11 +16,10 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
-from otp.core.errors import StartError
 from otp.core.frames import TlsPem
 from otp.core.node_names import NodeNames
 from otp.core.requests import Validity
-from otp.core.system.key_files import read_key_file
+from otp.core.system.key_files import read_key_file, unusable_file
 from otp.core.system.linux import create_memory_file
 from otp.core.system.typed_paths import absolute
 from otp.core.text import utc_minute
@@ -138,7 +137,7 @@ def read_tls_files(cert: str, key: str, ca: str) -> TlsPem:
 def _read_pem(path: str, *, secret: bool = False) -> bytes:
     data = read_key_file(path, secret=secret)
     if b"-----BEGIN " not in data:
-        raise StartError(who=path, reason="it is not a PEM file (-----BEGIN ..)")
+        raise unusable_file(path, "it is not a PEM file (-----BEGIN ..)")
     return data
 
 
@@ -155,18 +154,12 @@ def checked_chain(
         names = names_in(_handshake_with_itself(pem, checks_time=True), patterns=patterns)
     except ProtocolError as error:
         problem = _time_problem(chain, time.time())
-        refusal = StartError(who=file, reason=problem or str(error))
-        if problem:
-            refusal.args = (f"cannot use {file}: {problem}",)
-        raise refusal from error
+        raise unusable_file(file, problem or str(error)) from error
     if node and not names.covers(node):
         remedy = names.pattern_advice(node) or (
             f"; it needs the URI {uri_of(node)} among its subject alternative names"
         )
-        problem = f"the certificate is for {names}, not for {node}{remedy}"
-        refusal = StartError(who=file, reason=problem)
-        refusal.args = (f"cannot use {file}: {problem}",)
-        raise refusal
+        raise unusable_file(file, f"the certificate is for {names}, not for {node}{remedy}")
     return chain
 
 

@@ -182,13 +182,13 @@ def test_without_a_certificate_there_is_no_way_in(cluster: Cluster, folder: Path
 @pytest.mark.parametrize(
     ("change", "text"),
     [
-        ({"key": "nobody.key"}, "nobody.key did not start: No such file"),
+        ({"key": "nobody.key"}, "cannot use .*nobody.key: No such file"),
         ({"key": "b.key"}, "certificate, its key and the certificate authority do not match"),
         ({"cert": "b.pem", "key": "b.key"}, "the certificate is for b, not for a"),
         ({"ca": "b.pem"}, "certificate refused"),
         ({"ca": "b.key"}, "authority do not match"),
-        ({"key": "open.key"}, "open.key did not start: other users can read it; run chmod 600"),
-        ({"cert": "empty"}, "empty did not start: it is not a PEM file"),
+        ({"key": "open.key"}, "cannot use .*open.key: other users can read it; run chmod 600"),
+        ({"cert": "empty"}, "cannot use .*empty: it is not a PEM file"),
     ],
 )
 def test_files_that_cannot_work_are_named_before_anything_starts(
