@@ -258,7 +258,6 @@ STATUS = Command(
     examples="""\
 examples:
   otp status                      check the whole node
-  otp status || exit 1            as a container health check
   otp status --strict             for alerts: any warning also counts
   otp status --cluster            all nodes, and where each singleton runs
 
@@ -266,6 +265,9 @@ The command lists each child that should be running but is not, and then exits w
 have finished, await their schedule or were stopped on request do not count. The code is also 3 if a
 durable shard lacks a writer or a copy; see `otp durable`. Running updates and warnings are listed
 too.
+
+Since a missing copy on another node counts, do not use this command as the health check of a node
+in a cluster: one failure would fail them all. Use /ready on the port of `metrics` instead.
 
 With --cluster, the exit code is 3 if a node is missing, a child is down on any node, a singleton
 runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node

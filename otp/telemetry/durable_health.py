@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -23,7 +23,11 @@ DATA_REMEDY = (
 
 DataState: TypeAlias = Literal["present", "other", "missing", "held"]
 """See `otp.durable.missing`."""
+READY_METRIC = "durable_ready"
 CATCHING_UP = "is catching up"
+NO_COPY = "is not running a copy"
+STAYS_BEHIND = "stays behind; check its disk and its network"
+SLOW_DISK = "has a slow disk"
 REPORTS = "reports: "
 """In `ShardHealth.missing`, this precedes a problem that a copy itself has named."""
 
@@ -109,6 +113,26 @@ class Health(msgspec.Struct, frozen=True):
             return False  # its new version waits for a missing copy, and no old one can write
         # Every problem counts, apart from missing copies.
         return not replace(self, copies=0, shards=[shard]).problems()
+
+    def ready_shards(self, before: Mapping[int, bool]) -> dict[int, bool]:
+        """Returns the shards for which `node` is ready, and whether it has a copy of each.
+
+        `before` is the last result. A shard becomes ready when it serves, and the node's copy, if
+        any, is complete. From then on only a fault of that copy counts, because the loss of a peer
+        or of the store hits all nodes alike. So does filling the copies that replace a lost peer's.
+        """
+        ready = {}
+        for shard in () if self.waits_for_data else self.shards:
+            own = shard.missing.get(self.node, "")
+            had_copy = before.get(shard.shard, False)
+            if shard.shard in before:
+                is_faulty = own.startswith((CATCHING_UP, NO_COPY, STAYS_BEHIND, REPORTS))
+                is_ready = not (had_copy and is_faulty)
+            else:
+                is_ready = own in ("", SLOW_DISK) and self.serves(shard)
+            if is_ready:
+                ready[shard.shard] = self.node in shard.complete or (had_copy and bool(own))
+        return ready
 
     def _problems_of(self, shard: ShardHealth) -> Iterator[str]:
         if shard.writer is None:

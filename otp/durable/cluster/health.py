@@ -10,7 +10,14 @@ from otp.core.messages import Message, Request
 from otp.durable.fit_record import FitStats
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
-from otp.telemetry.durable_health import CANNOT_SCRUB, CATCHING_UP, REPORTS, ShardHealth
+from otp.telemetry.durable_health import (
+    CANNOT_SCRUB,
+    CATCHING_UP,
+    REPORTS,
+    SLOW_DISK,
+    STAYS_BEHIND,
+    ShardHealth,
+)
 
 SLOW_SAVE_SECONDS = 2.0
 SLOW_FACTOR = 4
@@ -108,9 +115,9 @@ def shard_health(
         elif writer is not None and node in copies[writer].away:
             missing[node] = f"has no connection to {writer}"
         elif writer in answering and node in best.stalled:
-            missing[node] = "stays behind; check its disk and its network"
+            missing[node] = STAYS_BEHIND
         elif is_much_slower(stats.save_seconds, best.save_seconds):
-            missing[node] = "has a slow disk"
+            missing[node] = SLOW_DISK
     missing |= {node: REPORTS + one.problem for node, one in copies.items() if one.problem}
     overdue = copies[writer].overdue if writer else 0
     running = {node for node, one in answering.items() if one.has_log or not one.problem}

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from otp.core.errors import CallTimeout, Overloaded
 from otp.core.messages import Message
+from otp.core.requests import Metric
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable.cluster.health import (
     CopyProblem,
@@ -24,7 +25,7 @@ from otp.durable.cluster.health import (
     shard_health,
 )
 from otp.durable.rows import KnownRecords
-from otp.telemetry.durable_health import CATCHING_UP, DataState, Health
+from otp.telemetry.durable_health import CATCHING_UP, NO_COPY, READY_METRIC, DataState, Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
@@ -33,6 +34,8 @@ PROBLEM_SECONDS = 15.0
 """How long the exit reason of a copy is reported. A lasting cause repeats it at each restart."""
 METRICS_SECONDS, UNWELL_METRICS_SECONDS = 10.0, 2.0
 """The time between two polls for the metrics: if all is well, and otherwise."""
+SOON_SECONDS = 0.25
+"""The time until the next poll after a change. It doubles while the node is not ready."""
 
 
 class HealthPollDue(Message, frozen=True, tag="SurveyDue"):
@@ -42,7 +45,8 @@ class HealthPollDue(Message, frozen=True, tag="SurveyDue"):
 class HealthPoller:
     """Collects the health of a child for its front.
 
-    The front, `server`, sets `known`, and calls `refresh` at each `HealthPollDue`.
+    The front, `server`, sets `known`, calls `refresh` at each `HealthPollDue`, and `poll_soon`
+    when a copy, the records or the data have changed.
     """
 
     def __init__(self, server: GenServer, config: DurableConfig) -> None:
@@ -55,10 +59,19 @@ class HealthPoller:
         self.unreachable: set[str] = set()
         self._problems: dict[int, tuple[str, float]] = {}
         self._health = Health(config.copies, [], "")
-        server.send_after(UNWELL_METRICS_SECONDS, HealthPollDue())
+        self._ready: dict[int, bool] = {}
+        self._pause = SOON_SECONDS
+        self._timer = server.send_after(SOON_SECONDS, HealthPollDue())
 
     def note_problem(self, report: CopyProblem) -> None:
         self._problems[report.shard] = (report.problem, time.monotonic() + PROBLEM_SECONDS)
+        self.poll_soon()
+
+    def poll_soon(self) -> None:
+        """Brings the next poll forward, since a rollout waits for its result."""
+        self._pause = SOON_SECONDS
+        if (left := self._server.cancel_timer(self._timer)) is not None:  # otherwise one is running
+            self._timer = self._server.send_after(min(left, SOON_SECONDS), HealthPollDue())
 
     def refresh(self) -> None:
         """Sets the metrics, and then the timer."""
@@ -66,9 +79,16 @@ class HealthPoller:
         def again(health: Health) -> None:
             is_unwell = health.problems() or health.note or health.overdue_since
             seconds = UNWELL_METRICS_SECONDS if is_unwell else METRICS_SECONDS
-            self._server.send_after(seconds, HealthPollDue())
+            if not self._is_ready:
+                seconds = self._pause
+                self._pause = min(2 * self._pause, UNWELL_METRICS_SECONDS)
+            self._timer = self._server.send_after(seconds, HealthPollDue())
 
         self.ask_group(again)
+
+    @property
+    def _is_ready(self) -> bool:
+        return len(self._ready) == self._config.shards
 
     def ask_node(self, then: Callable[[list[CopyStats | None]], None]) -> None:
         """Passes the stats of this node's copies to `then`."""
@@ -104,7 +124,7 @@ class HealthPoller:
                 return CATCHING_UP  # it has just become a member
             if not isinstance(reply := replies[node], list):
                 return "is not responding"
-            return (reply[number] if number < len(reply) else None) or "is not running a copy"
+            return (reply[number] if number < len(reply) else None) or NO_COPY
 
         shards, needed = [], self._config.copies
         note = self.known.problem
@@ -127,7 +147,10 @@ class HealthPoller:
             node=self._server.node,
         )
         self._health = health
-        self._server.set_metrics(health.metrics(self._group))
+        self._ready = health.ready_shards(self._ready)
+        about = "1 if the child has served, and its copies on this node have caught up."
+        ready = Metric(READY_METRIC, int(self._is_ready), {"group": self._group}, about)
+        self._server.set_metrics([*health.metrics(self._group), ready])
         then(health)
 
 

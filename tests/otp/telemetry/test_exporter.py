@@ -242,6 +242,20 @@ def test_a_node_that_does_not_reply_is_status_503(server: MetricsServer) -> None
     assert status == 503 and "the node did not reply within 5 s" in body
 
 
+def test_ready_is_200_or_503_with_the_reasons(server: MetricsServer) -> None:
+    def no_reply() -> list[str]:
+        raise TimeoutError
+
+    plain = "text/plain; charset=utf-8"
+    server.why_not_ready = list
+    assert get(server, "/ready?x=1") == (200, plain, "ready\n")
+    server.why_not_ready = lambda: ["a: starting", "ü: failed"]
+    assert get(server, "/ready") == (503, plain, "a: starting\nü: failed\n")
+    assert get(server, "/ready", "HEAD") == (503, plain, "")
+    server.why_not_ready = no_reply
+    assert get(server, "/ready") == (503, plain, "the node did not reply within 5 s\n")
+
+
 def test_a_slow_client_delays_no_scrape_and_is_closed(
     server: MetricsServer, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -47,7 +47,7 @@ ALLOWED = {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases SendTestAlert "
-        "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers",
+        "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers WhyNotReady",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
