@@ -145,6 +145,10 @@ class Checks:
         for node in nodes:
             require(node.is_up, f"node {node.name} is down")
             require(node.get(requests.GetCluster()).has_lease, f"node {node.name} has no lease")
+            if self._world.discovers:
+                others = {other.name: other.address for other in nodes if other is not node}
+                found = node.mailroom.singletons.found
+                require(found == others, f"node {node.name} dials {found}, not {others}")
             updates = node.get(requests.ListUpdates())
             require(all(info.has_ended for info in updates), "an update never ends")
             require(not (node.mailroom.holds or node.mailroom.replacements), "messages are held")

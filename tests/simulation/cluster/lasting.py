@@ -72,6 +72,7 @@ class LastingWorld(World):
 
     def __init__(self, seed, parts=None):
         super().__init__(seed, parts)
+        self.discovers = False  # only `peers` tells a dead node from a retired one
         tree = _for_lasting_faults(self._tree(0))
         self._tree = lambda version: tree
         self._workers = [

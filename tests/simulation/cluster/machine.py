@@ -7,8 +7,9 @@ from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from otp.cluster.board import Board, Member
+from otp.cluster.board import Board
 from otp.cluster.rule import KILL, STOP, LeaseLost, Refused, Rule
+from otp.cluster.session import member_of
 from otp.core.frames import NodeConfig
 from otp.core.messages import KILLED
 from otp.core.tree import ClusterConfig
@@ -134,13 +135,13 @@ class Session:
 
     def connect(self, config, reactor, listener):
         self._listener = listener
+        self._member = member_of(config)
         return self
 
     def start(self, switch):
         self._dead.append(self.id)
         self.id = f"{next(self._world.serials):04}"
-        member = Member(node=self._node.name, lease=LEASE, peers=NAMES)
-        self._rule = Rule(self.id, member, dead=self._dead, last_board=self._board)
+        self._rule = Rule(self.id, self._member, dead=self._dead, last_board=self._board)
         self._switch = switch
         self._is_near = False
         self._is_in_round = False
@@ -233,6 +234,7 @@ class Session:
 class Routes:
     def __init__(self, node, world):
         self.peer_boards = {}
+        self.found = {}
         self._node = node
         self._world = world
 
@@ -242,6 +244,9 @@ class Routes:
 
     def update(self, specs, **options):
         pass
+
+    def discover(self, found):
+        self.found = found
 
 
 class Mailroom(FakeMailroom):
@@ -272,15 +277,17 @@ class Node:
         self.session = Session(self, world)
         self.mailroom = Mailroom(self, world)
         self._world = world
-        cluster = ClusterConfig(lease=LEASE)
+        cluster = ClusterConfig(lease=LEASE, discover=world.discovers)
+        self.address = f"{name}:{next(world.ports) if world.discovers else 1}"
         config = NodeConfig(
             name,
             run_dir="",
             root=tree,
             authkey=b"",
             cluster=cluster,
-            listen=f"{name}:1",
-            peers={peer: f"{peer}:1" for peer in NAMES},
+            listen=self.address,
+            peers={} if world.discovers else {peer: f"{peer}:1" for peer in NAMES},
+            insecure=True,
         )
         parts = Parts(
             config,

@@ -113,6 +113,9 @@ class World:
         self.clock = FakeReactor()
         self.board = Board()
         self.serials = itertools.count(1)
+        self.discovers = seed % 2 == 1
+        """Whether the nodes have no `peers`, and a new address after each start."""
+        self.ports = itertools.count(1)
         self.checks = Checks(self)
         self.lines = []
         self.nodes = {}
