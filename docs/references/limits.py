@@ -160,6 +160,7 @@ OTP: Final[Mapping[str, str]] = {
         registry keys of one process | {otp.node.registry:KEYS_MAX}
         connections from clients and other nodes | {otp.mailroom.listener:CLIENTS_MAX}
         other nodes that a node can send to | {otp.mailroom.other_nodes:PEERS_MAX}
+        other nodes in the metrics | {otp.telemetry.exporter:PEERS_COUNTED_MAX}
         the wait of a cast for a singleton that runs nowhere
             | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX seconds}
         the time that a stopping node waits for the record store to hand over its singletons
