@@ -166,6 +166,8 @@ OTP: Final[Mapping[str, str]] = {
         the time that a stopping node waits for the record store to hand over its singletons
             | {otp.cluster.rule:HAND_OVER_SECONDS_MAX seconds}
         singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
+        a record in [a Lease of Kubernetes](fields.md#the-cluster)
+            | {otp.copies.lease_document:ANNOTATIONS_BYTES_MAX bytes}
     """,
     "otp durable": """
         shards of a durable child | {otp.spec.rules:SHARDS_MAX}

@@ -193,7 +193,8 @@ class Rule:
             raise LeaseLost(OTHER_STORE)
         raise Refused(
             f"{OTHER_STORE}, such as {next(iter(self._older_boards))}; give all nodes the same "
-            "root id, and the same etcd and `prefix` or the same `records_file`, then restart them"
+            "root id, and the same etcd and `prefix`, the same namespace and `kubernetes`, or the "
+            "same `records_file`, then restart them"
         )
 
     def _may_join(self, board: Board, others: dict[str, Member], now: float) -> bool:
@@ -250,7 +251,7 @@ def _jobs(board: Board, claim: Claim) -> dict[str, JobRecord]:
 def _conflicts(own: Member, others: dict[str, Member]) -> dict[str, str]:
     """Returns the sessions that cannot share a board with `own`, each with an error message."""
     names = {name for other in others.values() for name in (other.node, *other.peers)}
-    remedy = "give each cluster its own `prefix` in etcd, or its own `records_file`"
+    remedy = "give each cluster its own `prefix` in etcd, name in `kubernetes`, or `records_file`"
     conflicts = {}
     for session, other in others.items():
         both_discover = own.discovers and other.discovers

@@ -54,7 +54,8 @@ def _placement(
     has_peers = is_mapping(node.peers) and any(peer != node.name for peer in node.peers)
     if has_peers and node.cluster is None:
         text = "the node has `peers` but no `cluster`, so each node would run this singleton"
-        yield "singleton", f"{text}: add `cluster: {{etcd: {{endpoints: [URL]}}}}` to `node`"
+        remedy = "add `cluster: {etcd: {endpoints: [URL]}}` to `node`"
+        yield "singleton", f"{text}: {remedy}, or `cluster: {{kubernetes: NAME}}` in a pod"
     has_keys = isinstance(spec, ChildSpec) and spec.per_key is not None
     if has_keys and is_mapping(node.topologies) and path in node.topologies:
         text = f"both `singleton` and the topology {format_value(path)} would place these keys"
