@@ -177,7 +177,12 @@ class Reactor:
                 continue  # closed in this round; a new source may have its number
             if events & _READ and (callback := self._readers.get(fd)):
                 callback()
-            if events & _WRITE and (callback := self._writers.get(fd)):
+            # The reader may just have closed its source, and opened one with the same number.
+            if (
+                events & _WRITE
+                and fd not in self._forgotten
+                and (callback := self._writers.get(fd))
+            ):
                 callback()
         if self._timers and self._timers[0][0] <= self.now():
             self._run_timers()

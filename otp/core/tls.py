@@ -106,7 +106,9 @@ def reason(error: OSError) -> str:
         return f"TLS: certificate refused: {error.verify_message}"
     if isinstance(error, ssl.SSLError) and error.reason:
         return f"TLS: {error.reason.lower().replace('_', ' ')}"
-    return f"TLS: {error.strerror or error}"
+    # An error of the network must not send people to their certificates.
+    prefix = "TLS: " if isinstance(error, ssl.SSLError) else ""
+    return f"{prefix}{error.strerror or error}"
 
 
 def uri_of(node: str) -> str:

@@ -416,3 +416,25 @@ def test_closing_frees_the_descriptor() -> None:
     reactor.close()
     with pytest.raises(OSError):
         os.fstat(fd)
+
+
+def test_a_new_source_does_not_get_the_event_of_a_closed_one_with_its_number() -> None:
+    """After a DNS lookup, a socket that was still connecting was taken for connected."""
+    reactor, writes = Reactor(), []
+    old, other_end = socket.socketpair()
+    new, reader = socket.socketpair()
+    other_end.close()
+
+    def reuse_number() -> None:
+        reactor.forget(old)
+        os.dup2(new.fileno(), old.fileno())
+        reactor.read(old, lambda: None)
+        reactor.write(old, lambda: writes.append("new"))
+
+    with old, new, reader:
+        reactor.read(old, reuse_number)
+        reactor.run_once()
+        assert writes == []
+        reactor.run_once()
+        assert writes == ["new"]
+    reactor.close()

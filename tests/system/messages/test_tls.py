@@ -14,7 +14,7 @@ import otp
 from otp.cli import certificates
 from otp.core.codec import decode_envelope, encode
 from otp.core.frames import CALL, HELLO, PICKLE, REPLY, TlsPem
-from otp.core.tls import checked_chain, uri_of
+from otp.core.tls import checked_chain, reason, uri_of
 from otp.testing import Start
 from tests.errors import raises
 from tests.ports import free_ports
@@ -264,3 +264,7 @@ def test_a_node_without_discover_refuses_a_pattern_in_both_directions(
     assert advice in rejected.report.text
     with a.expect(otp.PeerDown), pytest.raises(otp.NodeDown):
         a.call("counter@b", w.Add(1))
+
+
+def test_an_error_of_the_network_is_not_blamed_on_tls() -> None:
+    assert reason(ConnectionResetError(104, "Connection reset")) == "Connection reset"
