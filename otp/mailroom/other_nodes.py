@@ -28,7 +28,7 @@ from otp.core.messages import node_of
 from otp.core.reactor import Reactor
 from otp.core.text import is_id, is_token
 from otp.mailroom.endpoint import Endpoint, Outbox
-from otp.mailroom.peers import Peer
+from otp.mailroom.peers import Peer, fallbacks_for, join_host_port
 from otp.mailroom.silence import CHECKS, SilenceDetector, can_be_cut, traffic_of
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
@@ -87,7 +87,7 @@ class OtherNodes:
     def address_of(self, process: str) -> str:
         """Returns where the node of a process listens, or "" if that is unknown."""
         peer = self._peers.get(node_of(process))
-        return peer.address if peer is not None else ""
+        return (peer.detour or peer.address) if peer is not None else ""
 
     # ------------------------------------------------------------ configured nodes
 
@@ -205,9 +205,9 @@ class OtherNodes:
         If the node is not configured in `peers`, replies go to the address `listen`.
         """
         host, _, port = listen.rpartition(":")
-        if host in ("0.0.0.0", "[::]") and endpoint.host:  # dialling that would reach this machine
-            source = endpoint.host.removeprefix("::ffff:")
-            listen = f"[{source}]:{port}" if ":" in source else f"{source}:{port}"
+        source = endpoint.host.removeprefix("::ffff:")
+        if host in ("0.0.0.0", "[::]") and source:  # dialling that would reach this machine
+            listen = join_host_port(source, port)
         if name in self._incoming:
             self.disconnect(name, "the other node has reconnected")
         endpoint.kind, endpoint.node = "node", name
@@ -218,6 +218,8 @@ class OtherNodes:
         if peer is not None:
             if listen and name not in self._configured:
                 peer.address = listen
+            if peer.endpoint is None:
+                peer.fallbacks = fallbacks_for(peer.address, source, listen)
             peer.reset_backoff()
             peer.connect()
 

@@ -3,6 +3,9 @@
 Two nodes have two connections, one for each direction. The sender connects when it has the first
 message. So no conflict arises when both nodes connect at the same time, and messages keep their
 order. After a lost connection the mailroom reconnects, with exponential backoff.
+
+A node that restarts at a new address connects to its peers before their DNS caches expire. So if
+its host name fails, a peer tries where it has just seen the node: see `fallbacks_for`.
 """
 
 from __future__ import annotations
@@ -34,6 +37,27 @@ def is_ip_address(host: str) -> bool:
             socket.inet_pton(family, host)
             return True
     return False
+
+
+def join_host_port(ip_address: str, port: int | str) -> str:
+    """Returns the address of a port, with brackets for IPv6."""
+    return f"[{ip_address}]:{port}" if ":" in ip_address else f"{ip_address}:{port}"
+
+
+def fallbacks_for(address: str, source: str, listen: str) -> list[str]:
+    """Returns where else to look for a node that has just proved its name from the IP `source`.
+
+    `listen` is from its hello. Only a host name can be out of date, so an IP address has none.
+    """
+    found = []
+    with contextlib.suppress(ValueError):  # `listen` is empty if the node does not listen
+        host, port = split_host_port(address)
+        if not is_ip_address(host):
+            if is_ip_address(split_host_port(listen)[0]):
+                found.append(listen)
+            if source:
+                found.append(join_host_port(source, port))
+    return found
 
 
 class DnsLookup:
@@ -139,6 +163,8 @@ class OutgoingConnection:
 
     channel: FrameSocket
     pid: str
+    dialled = ""
+    """The IP address and port, once they are known."""
 
     def __init__(
         self,
@@ -178,6 +204,7 @@ class OutgoingConnection:
             self.start()
 
     def _connect(self, ip_address: str, port: int) -> None:
+        self.dialled = join_host_port(ip_address, port)
         self._handshake = ConnectionHandshake(
             self._reactor,
             start_connecting(ip_address, port),
@@ -284,6 +311,12 @@ class Peer:
     ) -> None:
         self.name = name
         self.address = address
+        self.fallbacks: list[str] = []
+        """Tried once if `address` fails, which comes first since nothing else works behind NAT.
+
+        The node must prove its name there too."""
+        self.detour = ""
+        """The fallback that is in use, if any."""
         self.configured = False
         """Whether to reconnect for ever, or only RECONNECTS_MAX times."""
         self.silent = False
@@ -292,6 +325,7 @@ class Peer:
         self._reactor, self._config, self._tls = reactor, config, tls
         self._connected, self._disconnected = connected, disconnected
         self._outgoing: OutgoingConnection | None = None
+        self._first_problem = ""
         self._backlog: list[tuple[Envelope, bytes]] = []
         self._backlog_bytes = 0
         self._refuse_until = 0.0
@@ -319,20 +353,34 @@ class Peer:
             return True
         if self._reactor.now() < self._refuse_until:
             return False
+        if not self._dial(self.address):
+            self._back_off()
+            return False
+        return self._outgoing is not None
+
+    def _dial(self, address: str) -> bool:
         try:
             self._outgoing = OutgoingConnection(
                 self._reactor,
                 self.name,
-                self.address,
+                address,
                 authkey=self._config.authkey,
                 tls=self._tls,
                 done=self._outgoing_done,
             )
         except (OSError, ValueError, OverflowError):
-            self._back_off()
             return False
         self._outgoing.start()
-        return self._outgoing is not None
+        return True
+
+    def _try_fallback(self, failed: str) -> bool:
+        """Keeps the queued messages, and the other node's connection, which a failure closes."""
+        while others := [address for address in self.fallbacks if address != failed]:
+            failed, *self.fallbacks = others
+            self.detour = failed
+            if self._dial(failed):
+                return True
+        return False
 
     def keep_connected(self) -> None:
         """Connects now, and reconnects whenever the connection is lost."""
@@ -353,10 +401,13 @@ class Peer:
         self.silent = False
 
     def _outgoing_done(self, problem: str) -> None:
-        if problem:
-            self.disconnect(problem)
-            return
         assert self._outgoing is not None
+        if problem:
+            self._first_problem = self._first_problem or problem  # that of the configured address
+            if not self._try_fallback(self._outgoing.dialled):
+                self.disconnect(self._first_problem)
+            return
+        self.fallbacks, self._first_problem = [], ""
         channel, self._outgoing = self._outgoing.channel, None
         self._refuse_seconds, self._reconnects, self._reconnect = REFUSE_SECONDS_FIRST, 0, True
         self.silent = False
@@ -377,6 +428,7 @@ class Peer:
         if outgoing is None and endpoint is None:
             return False
         self._outgoing = self.endpoint = None
+        self.fallbacks, self.detour, self._first_problem = [], "", ""
         if outgoing is not None:
             outgoing.cancel()
         if endpoint is not None:

@@ -79,6 +79,7 @@ class FakePeer:
         self.problem = "down"
         self.backlog: list[Envelope] = []
         self.backoff_resets = 0
+        self.fallbacks: list[str] = []
 
     def up(self) -> Endpoint:
         self.endpoint = endpoint(f"mailroom@{self.name}", "node", node=self.name)

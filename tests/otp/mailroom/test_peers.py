@@ -314,3 +314,57 @@ def test_a_client_that_disconnects_during_the_handshake(world: World, client: Fr
     client.close()
     world.until(lambda: world.problems)
     assert world.problems == ["closed by the other side"]
+
+
+@pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    known: dict[str, str] = {}
+
+    def look_up(host: str, *_: object, **__: object) -> list[object]:
+        if host not in known:
+            raise socket.gaierror
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (known[host], 0))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    return known
+
+
+@pytest.mark.parametrize("cached", [{}, {"b.test": "127.0.0.2"}])
+@pytest.mark.parametrize("by_source", [True, False])
+def test_a_node_whose_host_name_fails_is_reached_where_it_was_seen(
+    world: World, dns: dict[str, str], cached: dict[str, str], by_source: bool
+) -> None:
+    dns |= cached
+    peer = world.peer(address=world.address.replace("127.0.0.1", "b.test"))
+    peer.queue(*call())
+    if by_source:
+        peer.fallbacks = peers.fallbacks_for(peer.address, "127.0.0.1", peer.address)
+    else:
+        peer.fallbacks = peers.fallbacks_for(peer.address, "127.0.0.3", world.address)
+    world.until(lambda: world.connected or world.lost)
+    assert world.connected == [peer] and world.lost == []
+    assert peer.detour == world.address  # lanes go there too
+    assert peer.disconnect("the end") and not peer.detour
+
+
+def test_a_node_must_prove_its_name_where_it_was_seen_and_is_tried_there_once(
+    world: World, dns: dict[str, str]
+) -> None:
+    world.name = "c"
+    peer = world.peer(address=world.address.replace("127.0.0.1", "b.test"))
+    peer.fallbacks = peers.fallbacks_for(peer.address, "127.0.0.1", world.address)
+    for attempt in (1, 2):
+        peer.reset_backoff()
+        peer.queue(*call(attempt))
+        world.until(lambda: len(world.lost) == attempt)  # noqa: B023
+    problem = f"the host name of {peer.address} cannot be resolved"
+    assert world.lost == [(problem, [1]), (problem, [2])]
+    assert len(world.accepted) == 1 and not world.connected
+
+
+def test_a_configured_ip_address_is_never_replaced(world: World) -> None:
+    peer = world.peer(address=world.address.replace("127.0.0.1", "127.0.0.2"))
+    peer.fallbacks = peers.fallbacks_for(peer.address, "127.0.0.1", world.address)
+    peer.queue(*call())
+    world.until(lambda: world.connected or world.lost)
+    assert world.lost and not world.accepted

@@ -348,6 +348,15 @@ def test_a_hello_makes_a_node_known(room: Room) -> None:
     assert room.peers["b"].address == "127.0.0.1:1"
 
 
+def test_a_hello_says_where_else_to_look_for_a_host_name(room: Room) -> None:
+    room.others.change({"b": "b.test:7000"})
+    client = room.client()
+    client.host = "::ffff:10.0.0.7"
+    room.hello(client, "b", "0.0.0.0:7001")
+    assert room.peers["b"].fallbacks == ["10.0.0.7:7001", "10.0.0.7:7000"]
+    assert room.peers["b"].address == "b.test:7000"
+
+
 def test_a_hello_with_an_empty_name_or_our_own_is_refused(room: Room) -> None:
     for name in ("", "a"):
         stranger = room.client()
