@@ -115,9 +115,16 @@ class PeerUp(Report, frozen=True):
 
 
 class PeerDown(Report, frozen=True):
-    """The connection to another node was lost; `path` is its name."""
+    """The connection to another node was lost; `path` is its name.
+
+    If `is_attempt`, there was no connection, and an attempt to open one has failed.
+    """
 
     text: str = ""
+    is_attempt: bool = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return reduce_with_optional(self, "is_attempt")
 
 
 class StrangerRejected(Report, frozen=True):
@@ -236,8 +243,8 @@ def _text(report: Report) -> str:
             return f"{path}: {_number(count, 'message')} dropped ({text or 'queue full'})"
         case PeerUp(path, _):
             return f"node {path}: connected"
-        case PeerDown(path, _, text):
-            return f"node {path}: connection lost ({text})"
+        case PeerDown(path, _, text, is_attempt):
+            return f"node {path}: {'cannot connect' if is_attempt else 'connection lost'} ({text})"
         case StrangerRejected(path, _, count, text):
             return f"{path}: {_number(count, 'connection')} rejected ({text})"
         case _:

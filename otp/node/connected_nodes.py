@@ -97,7 +97,7 @@ class ConnectedNodes:
         is_new = problem not in problems and len(problems) < PROBLEMS_MAX
         # Any worker or client can send a message to a node that does not exist.
         if node in self.names or (is_new and node in self._known):
-            self._report(PeerDown(node, time.time(), problem))
+            self._report(PeerDown(node, time.time(), problem, is_attempt=node not in self.names))
         problems.add(problem)
         if node in self.names:
             self.names.discard(node)

@@ -129,6 +129,7 @@ SENTENCES: list[tuple[Report, str]] = [
     (MessagesDropped("r/a", AT, 3), "r/a: 3 messages dropped (queue full)"),
     (PeerUp("b", AT), "node b: connected"),
     (PeerDown("b", AT, "closed"), "node b: connection lost (closed)"),
+    (PeerDown("b", AT, "refused", is_attempt=True), "node b: cannot connect (refused)"),
     (StrangerRejected("h", AT, 1, "mute"), "h: 1 connection rejected (mute)"),
     (StrangerRejected("h", AT, 9, "mute"), "h: 9 connections rejected (mute)"),
 ]
