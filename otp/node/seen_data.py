@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from otp.core.frames import NodeConfig
 from otp.core.requests import SeeData
+from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.state_file import StateFile
 from otp.supervisor.state_writer import StateWriter
 
@@ -25,11 +26,16 @@ class SeenData:
     """
 
     def __init__(
-        self, config: NodeConfig, writer: StateWriter, report_problem: Callable[[str], None]
+        self,
+        config: NodeConfig,
+        writer: StateWriter,
+        report_problem: Callable[[str], None],
+        declared_at: Callable[[str], WireChild | WireSupervisor | None],
     ) -> None:
         self._file = StateFile.of("data", config, writer) if config.remembers_data else None
         self._seen = self._file.read(dict[str, int]) if self._file else {}
         self._report_problem = report_problem
+        self._declared_at = declared_at
 
     def see(self, request: SeeData) -> int:
         """Returns the reply. Raises ValueError."""
@@ -53,7 +59,10 @@ class SeenData:
         return 0
 
     def _saved(self, child: str, error: OSError | None) -> None:
-        if error is not None:
+        spec = self._declared_at(child)
+        # With `protect`, the child notices a missing volume by itself.
+        is_protected = isinstance(spec, WireSupervisor) and spec.durable and spec.durable.protect
+        if error is not None and not is_protected:
             self._report_problem(
                 f"the node cannot remember that {child} has data ({error}), so it may not notice "
                 "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"
