@@ -39,11 +39,14 @@ services:
       - sh
       - -ec
       - |
-        test -f keys/officer.token && exit
-        otp certs keys --node CA-A-1 --node MI-A-1 --node NY-A-1 --node TX-A-1 --node CA-B-1
-        umask 077
-        python -c "import secrets; print(secrets.token_hex(24))" > keys/officer.token
-    volumes: ["keys:/etc/ballot/keys"]
+        if ! test -f keys/officer.token; then
+          otp certs keys --node CA-A-1 --node MI-A-1 --node NY-A-1 --node TX-A-1 --node CA-B-1
+          umask 077
+          python -c "import secrets; print(secrets.token_hex(24))" > keys/officer.token
+        fi
+        # Anyone with ca.key can add nodes, so it moves to a volume that no node mounts.
+        if test -f keys/ca.key; then mv keys/ca.key /var/lib/ballot/; fi
+    volumes: ["keys:/etc/ballot/keys", "authority:/var/lib/ballot"]
 
   ca-a-1: {<<: *node, environment: {NODE: CA-A-1, HOST: ca-a-1}}
   mi-a-1: {<<: *node, environment: {NODE: MI-A-1, HOST: mi-a-1}}
@@ -51,4 +54,4 @@ services:
   tx-a-1: {<<: *node, environment: {NODE: TX-A-1, HOST: tx-a-1}}
   ca-b-1: {<<: *node, environment: {NODE: CA-B-1, HOST: ca-b-1}}
 
-volumes: {etcd: {}, keys: {}, nodes: {}}
+volumes: {authority: {}, etcd: {}, keys: {}, nodes: {}}

@@ -178,3 +178,20 @@ def test_the_image_has_all_files_that_the_package_needs() -> None:
     copied = re.findall(r"^COPY (.+) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
     files = {name for line in copied for name in line.split()}
     assert files == {"pyproject.toml", "README.md", "LICENSE", "supervisors.yaml", "otp", "ballot"}
+
+
+@pytest.mark.long
+def test_no_node_of_the_compose_file_gets_the_key_of_the_authority(tmp_path: Path) -> None:
+    services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+    assert "authority:/var/lib/ballot" in services["keys"]["volumes"]
+    assert [name for name, one in services.items() if "authority" in str(one["volumes"])] == [
+        "keys"
+    ]
+    (tmp_path / "authority").mkdir()
+    *shell, script = services["keys"]["command"]
+    script = script.replace("/var/lib/ballot", "authority")
+    env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    for _ in range(2):
+        subprocess.run([*shell, script], cwd=tmp_path, env=env, check=True, capture_output=True)
+        assert [*tmp_path.glob("*/ca.key")] == [tmp_path / "authority/ca.key"]
+        assert (tmp_path / "keys/MI-A-1.key").exists()
