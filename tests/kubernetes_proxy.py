@@ -40,6 +40,7 @@ Fault = Answer | str | None
 class Request(NamedTuple):
     method: str
     at: float
+    path: str
 
 
 class ApiProxy(socketserver.ThreadingTCPServer):
@@ -63,8 +64,8 @@ class ApiProxy(socketserver.ThreadingTCPServer):
     def fail_next(self, method: str, *faults: Fault) -> None:
         self._planned[method].extend(faults)
 
-    def take_fault(self, method: str) -> Fault:
-        self.requests.append(Request(method, time.monotonic()))
+    def take_fault(self, method: str, path: str) -> Fault:
+        self.requests.append(Request(method, time.monotonic(), path))
         try:
             return self._planned[method].popleft()
         except IndexError:
@@ -90,7 +91,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        fault = self.server.take_fault(self.command)
+        fault = self.server.take_fault(self.command, self.path)
         self.close_connection = isinstance(fault, str)
         if fault == LOSE_REQUEST:
             return

@@ -35,6 +35,7 @@ documents         a JSON document in the record store, for the leases of a clust
 etcd_document     such a document in etcd
 lease_document    such a document in a Lease of Kubernetes
 kubernetes_api    reads and writes one object of the Kubernetes API
+document_records  a record store in such a document
 coordination      the process of each node that serves the record store
 directory         all records and nodes, and which log moves next
 """

@@ -66,7 +66,7 @@ class Coordinator(GenServer):
 
     def __init__(
         self,
-        store: str | EtcdOptions,
+        store: str | EtcdOptions | Records,
         *,
         manager: str,
         error_messages: ErrorMessages = PLAIN,
@@ -74,7 +74,11 @@ class Coordinator(GenServer):
         watches: bool = False,
     ) -> None:
         self._manager, self._without_store = manager, error_messages.without_store
-        self.records = open_records(store, error_messages=error_messages, allow_tmpfs=allow_tmpfs)
+        self.records = (
+            open_records(store, error_messages=error_messages, allow_tmpfs=allow_tmpfs)
+            if isinstance(store, str | EtcdOptions)
+            else store
+        )
         self.store_error: CoordinationError | None = None
         """Why the store was not available at the last look."""
         self.reported = False

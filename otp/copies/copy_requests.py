@@ -66,6 +66,14 @@ class Changes(msgspec.Struct, frozen=True):
     members: ClusterNodes | None
 
 
+class Bookmark(msgspec.Struct, frozen=True):
+    """A change that a record store must never lose. `store` and `change` are random ids."""
+
+    store: str
+    version: int
+    change: str
+
+
 class GetChanges(Request[Changes], frozen=True):
     """Returns all changes after version `since`.
 

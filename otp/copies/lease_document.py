@@ -29,6 +29,7 @@ RACE_PAUSE_SECONDS_MAX: Final = 0.05
 """The longest pause before a change of a Lease is tried again, after another node wrote first."""
 
 _API_VERSION: Final = "coordination.k8s.io/v1"
+_FULL_REMEDY: Final = "use fewer nodes, singletons and jobs in this cluster, or use `etcd`"
 
 
 def lease_name(path: str) -> str:
@@ -49,7 +50,8 @@ class LeaseDocument(Document):
     # than this, so it needs no other reads.
     poll_seconds = 2.0
 
-    def __init__(self, path: str, timeout: float) -> None:
+    def __init__(self, path: str, timeout: float, *, full_remedy: str = _FULL_REMEDY) -> None:
+        self._full_remedy = full_remedy
         self.name = lease_name(path)
         self._lease = KubernetesObject(_API_VERSION, "leases", self.name, timeout)
 
@@ -102,5 +104,5 @@ class LeaseDocument(Document):
         if size > ANNOTATIONS_BYTES_MAX:
             raise self.error(
                 f"the record needs {size} bytes, but a Lease holds {ANNOTATIONS_BYTES_MAX}",
-                "use fewer nodes, singletons and jobs in this cluster, or use `etcd`",
+                self._full_remedy,
             )

@@ -1,6 +1,7 @@
 """The record store: the configuration record of each log, and the nodes.
 
-On one machine, all nodes use the same SQLite file. Several machines use etcd (`etcd.py`).
+On one machine, all nodes use the same SQLite file. Several machines use etcd (`etcd.py`), or
+a Lease of Kubernetes (`document_records.py`).
 
 A writer claims an epoch in the record by compare-and-swap. Two successful claims of one epoch would
 allow two writers, so the store is linearizable and durable. It is not on the data path: while it is
@@ -37,6 +38,8 @@ from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record
 KEY_BYTES_MAX: Final = 512  # each index contains the key
 LOCK_WAIT_S: Final = 2.0  # a commit takes milliseconds
 SCHEMA: Final = 2  # increase it when the tables change
+MAYBE_SAVED: Final = "the change may have been saved"
+"""In the remedy of each `CoordinationError` that leaves this in doubt."""
 
 _TABLES: Final = f"""
 PRAGMA journal_mode = WAL;

@@ -22,6 +22,7 @@ from typing import NoReturn
 
 import msgspec
 
+from otp.copies.copy_requests import Bookmark
 from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
 from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
@@ -60,6 +61,10 @@ GROUP_MESSAGES = msgspec.structs.replace(
     ),
     damaged="it is moved aside, and the other nodes will rebuild it",
 )
+RECOVER_LEASE = (
+    "stop all pods, export their folders with `otp durable --export`, and import the data with new "
+    "folders and a new Lease: see docs/otp/kubernetes-recovery.md"
+)
 
 
 class _Format(msgspec.Struct, frozen=True):
@@ -93,6 +98,8 @@ class Layout(_Format, frozen=True, omit_defaults=True):
     """Whether the folder was created under `protect`, and nobody has accepted its data yet."""
     accepted: int | None = None
     """Once the data is accepted, identifies the data that it replaces: see `SeeData.replaces`."""
+    bookmark: Bookmark | None = None
+    """With `kubernetes`, the latest change of the records that the node has seen."""
 
 
 def log_key(number: int, shards: int) -> str:

@@ -2,7 +2,7 @@
 
 It joins the group, and serves the record store to the shards of its node. It creates the records
 when enough nodes have joined, starts the copies of its node, and asks its writers to move. No call
-for a key passes through it, so calls continue while it waits for etcd.
+for a key passes through it, so calls continue while it waits for the record store.
 
 A node with a new folder joins only when a member replies to it. Access to the record store is not
 enough: a second deployment with the same settings has that, too, and would replace all copies.
@@ -31,6 +31,7 @@ from otp.copies.copy_requests import (
     Wake,
 )
 from otp.copies.directory import QUIET_SECONDS, Directory
+from otp.copies.document_records import DocumentRecords
 from otp.copies.records import CoordinationError
 from otp.core.errors import Overloaded
 from otp.core.messages import NODE, Down, Message, Reason, Request
@@ -41,6 +42,7 @@ from otp.durable.folder import (
     FORMAT,
     GROUP_MESSAGES,
     LAYOUT_FILE,
+    RECOVER_LEASE,
     Layout,
     has_logs,
     log_key,
@@ -70,6 +72,12 @@ CLAIM_SECONDS = 3.5
 """The time in which a running node objects to another one with its name."""
 JOIN_ATTEMPTS_MAX = 20
 """Attempts in one scan, while other nodes join at the same time."""
+API_SECONDS = 2.0
+"""The longest wait for the API server of Kubernetes."""
+_LEASE_IS_FULL = (
+    "each node that has ever joined takes up space, so back up the data, and restore it with new "
+    "folders and a new Lease: see docs/otp/kubernetes-recovery.md"
+)
 
 
 class _Scan(Message, frozen=True):
@@ -161,8 +169,19 @@ class GroupKeeper(Coordinator):
         if self._has_store:
             super().terminate(reason)
 
-    def _store(self) -> str | EtcdOptions:
+    def _store(self) -> str | EtcdOptions | DocumentRecords:
         config = self._config
+        if config.kubernetes:
+            from otp.copies.lease_document import LeaseDocument  # loads `ssl` and `http`
+
+            path = f"{config.kubernetes}/{self.call(NODE, RootId())}/{self._group}"
+            lease = LeaseDocument(path, API_SECONDS, full_remedy=_LEASE_IS_FULL)
+            return DocumentRecords(
+                lease,
+                f"leases/{lease.name}",
+                lost_remedy=RECOVER_LEASE,
+                saved=lambda: self._layout.bookmark,
+            )
         if config.etcd is None:
             return config.records_file
         options, root = EtcdOptions(**config.etcd), self.call(NODE, RootId())
@@ -292,6 +311,8 @@ class GroupKeeper(Coordinator):
             directory.update(self.records.changes(0), time.monotonic())
             self.abcast([f"{self.path}@{node}" for node in nodes], RecordsChanged())
         self._data.save(has_records=True)
+        if isinstance(self.records, DocumentRecords):
+            self._data.try_to_save(bookmark=self.records.bookmark)
         self._is_ready = True
         return ""
 

@@ -230,4 +230,5 @@ def _config_at(spec: ChildTree | None, path: Sequence[str]) -> DurableConfig | N
 
 def _store_of(config: DurableConfig) -> list[object]:
     etcd = config.etcd or {}
-    return [config.records_file, *map(etcd.get, ("endpoints", "ca", "cert", "key"))]
+    reach = map(etcd.get, ("endpoints", "ca", "cert", "key"))
+    return [config.records_file, config.kubernetes, *reach]

@@ -38,7 +38,10 @@ class Mismatch(NamedTuple):
 
 
 _EXPORT = "export the folders of all nodes with `otp durable --export`, and import them"
-_NEW_GROUP = "For a new group, choose another `prefix` for etcd, or another `records_file`"
+_NEW_GROUP = (
+    "For a new group, choose another `prefix` for etcd, or another `records_file`, or another name "
+    "for `kubernetes`"
+)
 _LOST = (
     f"specify the correct store. If it has been lost, {_EXPORT} with new folders and a new store"
 )

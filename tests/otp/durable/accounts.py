@@ -171,6 +171,20 @@ class Ledger(otp.Durable):
         return self.balance, self.names
 
 
+class Diary(otp.Durable):
+    """Keeps each line, and passes it on to the same key of another child."""
+
+    lines: list[str] = []  # noqa: RUF012
+
+    def write(self, line: str, copy_to: str = "", after: float = 0) -> None:
+        self.lines.append(line)
+        if copy_to:
+            self.otp.later(Diary, copy_to, key=self.otp.key, after=after).write(line)
+
+    def read(self) -> list[str]:
+        return self.lines
+
+
 def bank(folder, cls=Account, *others, child=None, **options) -> otp.Supervisor:
     """Returns a tree with the child `accounts`. `child` has more of its fields."""
     durable = {"dir": folder, "shards": 1, **options}
