@@ -51,7 +51,7 @@ spec:
           lifecycle:
             preStop: # keeps serving until the Service has stopped sending new connections
               sleep: {seconds: 10}
-          resources:
+          resources: # at the limit, the whole container is killed; each session needs about 6 MB
             requests: {cpu: 250m, memory: 1Gi}
             limits: {memory: 1Gi}
           securityContext:
