@@ -37,6 +37,18 @@ THROTTLE = Answer(429, b"Too many requests, please try again later.\n", retry_af
 Fault = Answer | str | None
 
 
+class ClientClock(threading.local):
+    """Replaces `time` in `kubernetes_api`, so that the client's pauses take no time."""
+
+    now = 1000.0
+
+    def monotonic(self) -> float:
+        return self.now
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+
 class Request(NamedTuple):
     method: str
     at: float

@@ -16,7 +16,7 @@ from urllib.parse import quote
 import msgspec
 
 from otp.copies.documents import Json
-from otp.copies.records import CoordinationError
+from otp.copies.records import MAYBE_SAVED, CoordinationError
 from otp.core.text import one_line
 
 ACCOUNT_VARIABLE: Final = "OTP_KUBERNETES_ACCOUNT"
@@ -30,9 +30,9 @@ RETRY_AFTER_SECONDS_MAX: Final = 30
 """The longest pause that a Kubernetes API server gets when it throttles requests."""
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest reply of the Kubernetes API that is read."""
-MAYBE_SAVED: Final = "the change may have been saved; check the API server"
 
 _CHECK_SERVER: Final = "check the API server, and that a NetworkPolicy lets this pod reach it"
+_CHECK_WRITE: Final = f"{MAYBE_SAVED}; check the API server"
 _MOUNT_ACCOUNT: Final = "give the pod a service account, with `automountServiceAccountToken: true`"
 _QUOTED_CHARS: Final = 300
 
@@ -135,7 +135,7 @@ class KubernetesObject:
             remedy = "check the pod's namespace, with its quotas and policies"
         else:
             self.close()  # a new connection may reach another API server
-            remedy = MAYBE_SAVED if is_write else _CHECK_SERVER
+            remedy = _CHECK_WRITE if is_write else _CHECK_SERVER
         return self.error(problem, remedy)
 
     def _send_unthrottled(self, method: str, content: Json | None) -> _Reply:
@@ -197,7 +197,7 @@ class KubernetesObject:
             # Each new connection costs a slow server a TLS handshake, from all pods at once.
             self._pause(self._backoff_share * self._timeout * random.uniform(0.5, 1), problem)
             self._backoff_share = min(2 * self._backoff_share, BACKOFF_SHARE_MAX)
-        return self.error(problem, MAYBE_SAVED if is_write else _CHECK_SERVER)
+        return self.error(problem, _CHECK_WRITE if is_write else _CHECK_SERVER)
 
     def _pause(self, seconds: float, cause: str) -> None:
         self._paused_until = time.monotonic() + seconds

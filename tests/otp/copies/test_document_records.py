@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import threading
 from contextlib import closing
 
 import pytest
@@ -20,7 +21,14 @@ from otp.copies.records import MAYBE_SAVED, CoordinationError
 from tests import kubernetes_server
 from tests.contracts.record_store import ACTIVE, RecordStoreContract, put
 from tests.contracts.records import FIRST, KEY, OLD, but
-from tests.kubernetes_proxy import CUT_REPLY, LOSE_REPLY, LOSE_REQUEST, api_proxy
+from tests.kubernetes_proxy import (
+    CUT_REPLY,
+    LOSE_REPLY,
+    LOSE_REQUEST,
+    THROTTLE,
+    ClientClock,
+    api_proxy,
+)
 
 pytestmark = kubernetes_server.MARKS
 
@@ -77,6 +85,28 @@ class TestWithLostReplies(RecordStoreContract):
 
     def test_it_does_what_a_dictionary_does(self, store):
         """One seed is enough, since each fault costs two TLS handshakes."""
+        super().test_it_does_what_a_dictionary_does(store, seed=0)
+
+
+class TestWithThrottlingAndNewTokens(RecordStoreContract):
+    """Every third request is throttled, and every twentieth finds the token replaced."""
+
+    @pytest.fixture
+    def open_store(self, pod, proxy, monkeypatch):
+        def choose_fault(_):
+            with lock:
+                number = next(numbers)
+                if number % 20 == 0:
+                    pod.rotate_token()
+            return THROTTLE if number % 3 == 0 else None
+
+        lock, numbers = threading.Lock(), itertools.count()
+        monkeypatch.setattr("otp.copies.kubernetes_api.time", ClientClock())
+        proxy.choose_fault = choose_fault
+        return open_records
+
+    def test_it_does_what_a_dictionary_does(self, store):
+        """One seed is enough, since the faults do not depend on it."""
         super().test_it_does_what_a_dictionary_does(store, seed=0)
 
 

@@ -10,9 +10,8 @@ import pytest
 
 from otp.copies import kubernetes_api, lease_document
 from otp.copies.documents import Write
-from otp.copies.kubernetes_api import MAYBE_SAVED
 from otp.copies.lease_document import ANNOTATION, ANNOTATIONS_BYTES_MAX, LeaseDocument
-from otp.copies.records import CoordinationError
+from otp.copies.records import MAYBE_SAVED, CoordinationError
 from otp.testing import eventually
 from tests import kubernetes_server
 from tests.kubernetes_proxy import (
@@ -22,6 +21,7 @@ from tests.kubernetes_proxy import (
     SILENCE,
     THROTTLE,
     Answer,
+    ClientClock,
     api_proxy,
 )
 
@@ -67,18 +67,7 @@ def proxy(pod, monkeypatch):
 
 @pytest.fixture
 def clock(monkeypatch):
-    """The time of the client's pauses. Only its sleeps and the test advance it."""
-
-    class Clock:
-        now = 1000.0
-
-        def monotonic(self):
-            return self.now
-
-        def sleep(self, seconds):
-            self.now += seconds
-
-    monkeypatch.setattr(kubernetes_api, "time", Clock())
+    monkeypatch.setattr(kubernetes_api, "time", ClientClock())
     return kubernetes_api.time
 
 
@@ -219,7 +208,7 @@ def test_an_unanswered_write_is_reported_and_never_repeated(proxy, document, fau
     for before, method in ((0, "POST"), (saved + 1, "PUT")):
         proxy.requests.clear()
         proxy.fail_next(method, fault)
-        assert failure(document).remedy == MAYBE_SAVED
+        assert MAYBE_SAVED in failure(document).remedy
         assert proxy.methods() == ["GET", method]
         document.update(count)
         assert read(document) == {"count": before + saved + 1}
@@ -231,7 +220,7 @@ def test_a_read_is_repeated_once_if_its_idle_connection_was_closed(proxy, docume
     assert read(document) == {"count": 1}
     assert proxy.connections == 2
     proxy.fail_next("GET", LOSE_REQUEST, LOSE_REQUEST)
-    assert failure(document).remedy != MAYBE_SAVED
+    assert MAYBE_SAVED not in failure(document).remedy
 
 
 def test_the_page_of_a_proxy_is_no_answer_about_the_lease(proxy, document):
