@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from otp.copies.coordination import Coordinator, RecordRequest
 from otp.copies.copy_requests import (
+    Bookmark,
     Changes,
     CheckRecord,
     CopyReady,
@@ -123,6 +124,7 @@ class GroupKeeper(Coordinator):
         self._is_stale, self._problem = True, ""
         self._waited_with = self._logged = ""  # the problem at the last scan, and in the log
         self._etcd: MemberWatch | None = None
+        self._bookmark: Bookmark | None = None  # the last one given to the folder
         self._has_store = False
         self.store_error = None
         self.reported = False
@@ -253,9 +255,11 @@ class GroupKeeper(Coordinator):
                 self._move_shards()
 
     def handle_drained(self) -> None:
-        """Reads the record store, if anything may have changed."""
-        if not self._is_stale:
-            return
+        if self._is_stale:
+            self._read_store()
+        self._save_bookmark()
+
+    def _read_store(self) -> None:
         self._is_stale, knew = False, self._directory.members
         self._open_what_is_allowed()
         try:
@@ -311,10 +315,19 @@ class GroupKeeper(Coordinator):
             directory.update(self.records.changes(0), time.monotonic())
             self.abcast([f"{self.path}@{node}" for node in nodes], RecordsChanged())
         self._data.save(has_records=True)
-        if isinstance(self.records, DocumentRecords):
-            self._data.try_to_save(bookmark=self.records.bookmark)
         self._is_ready = True
         return ""
+
+    def _save_bookmark(self) -> None:
+        """Notes in the folder how far this node has seen a Lease, so a restart hides no loss.
+
+        If this fails or comes too late, the copies still refuse an epoch older than their own.
+        """
+        if not self._is_ready or not isinstance(self.records, DocumentRecords):
+            return
+        if self.records.bookmark != self._bookmark:  # a full disk is tried once for each change
+            self._bookmark = self.records.bookmark
+            self._data.try_to_save(bookmark=self._bookmark)
 
     def _find_group(self) -> str:
         """A protected node without a folder founds no group, but one that exists may refill it."""

@@ -11,7 +11,6 @@ from otp.copies.copy_requests import ClusterNodes
 from otp.copies.document_records import (
     FORMAT,
     LOST,
-    RECENT_CHANGES_MAX,
     UNANSWERED_WRITES_MAX,
     DocumentRecords,
 )
@@ -31,6 +30,8 @@ from tests.kubernetes_proxy import (
 )
 
 pytestmark = kubernetes_server.MARKS
+
+RECENT = 4
 
 
 def open_records(saved=None):
@@ -65,14 +66,22 @@ def records(pod):
         yield records
 
 
-class TestInALease(RecordStoreContract):
+class InALease(RecordStoreContract):
+    def test_it_does_what_a_dictionary_does(self, store):
+        """One seed is enough: the other stores take the rest, at a fraction of the cost."""
+        super().test_it_does_what_a_dictionary_does(store, seed=0)
+
+
+class TestWithoutFaults(InALease):
     @pytest.fixture
     def open_store(self, pod):
         return open_records
 
 
-class TestWithLostReplies(RecordStoreContract):
+class TestWithLostReplies(InALease):
     """Every second write loses its request or its reply."""
+
+    test_an_invalid_change_is_an_error_of_the_caller = None  # it never writes
 
     @pytest.fixture
     def open_store(self, proxy, monkeypatch):
@@ -83,9 +92,10 @@ class TestWithLostReplies(RecordStoreContract):
         proxy.choose_fault = lambda method: None if method == "GET" else next(faults)
         return open_records
 
-    def test_it_does_what_a_dictionary_does(self, store):
-        """One seed is enough, since each fault costs two TLS handshakes."""
-        super().test_it_does_what_a_dictionary_does(store, seed=0)
+
+@pytest.fixture
+def few_recent(monkeypatch):
+    monkeypatch.setattr("otp.copies.document_records.RECENT_CHANGES_MAX", RECENT)
 
 
 class TestWithThrottlingAndNewTokens(RecordStoreContract):
@@ -116,7 +126,8 @@ def change_often(records, times):
         assert records.register(KEY, node, number)[0]
 
 
-@pytest.mark.parametrize("later", [1, RECENT_CHANGES_MAX])
+@pytest.mark.parametrize("later", [1, RECENT])
+@pytest.mark.usefixtures("few_recent")
 def test_a_change_without_a_reply_is_found_among_later_ones(proxy, records, later):
     def overtake(method):
         proxy.choose_fault = lambda method: None
@@ -131,7 +142,7 @@ def test_a_change_without_a_reply_is_found_among_later_ones(proxy, records, late
 
     put(records, FIRST)
     proxy.choose_fault = lose_reply
-    if later < RECENT_CHANGES_MAX:
+    if later < RECENT:
         assert records.compare_and_swap(KEY, FIRST, ACTIVE) == (True, ACTIVE)
     else:
         with pytest.raises(CoordinationError, match=MAYBE_SAVED):
@@ -166,16 +177,18 @@ def is_refused(records):
     return caught.value.is_damaged
 
 
+@pytest.mark.usefixtures("few_recent")
 def test_a_deleted_lease_is_refused_even_after_another_node_has_created_it(pod, records):
     put(records, FIRST)
     pod.server.request("DELETE", f"{pod.leases}/{lease_name('p')}")
     assert is_refused(records)
     with closing(open_records()) as new, closing(open_records(records.bookmark)) as restarted:
         put(new, FIRST)
-        change_often(new, RECENT_CHANGES_MAX)
+        change_often(new, RECENT)
         assert is_refused(records) and is_refused(restarted)
 
 
+@pytest.mark.usefixtures("few_recent")
 def test_a_restored_lease_is_refused_even_after_other_nodes_have_changed_it(pod, records):
     put(records, FIRST)
     older = content_of(pod)
@@ -187,16 +200,17 @@ def test_a_restored_lease_is_refused_even_after_other_nodes_have_changed_it(pod,
             change_often(unaware, changes)
             with closing(open_records(records.bookmark)) as restarted:
                 assert is_refused(records) and is_refused(restarted)
-        change_often(unaware, RECENT_CHANGES_MAX)
+        change_often(unaware, RECENT)
         assert is_refused(records)
     replace_content(latest)
     assert records.read(KEY) == ACTIVE
 
 
+@pytest.mark.usefixtures("few_recent")
 def test_a_node_that_has_missed_many_changes_continues(records):
     put(records, FIRST)
     with closing(open_records()) as other:
-        change_often(other, RECENT_CHANGES_MAX + 1)
+        change_often(other, RECENT + 1)
         assert records.read(KEY) == other.read(KEY)
 
 

@@ -11,6 +11,7 @@ from collections import defaultdict
 from contextlib import closing
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import yaml
@@ -57,7 +58,7 @@ class Shop:
         self._pod = pod
         self._folder = folder
         self._pods_folder = pods_folder
-        self._nodes = {}
+        self.nodes = {}
         self._kubeconfig = shutil.copy(pod.server.kubeconfig, folder)
         self._namespace = pod.namespace
         self.written = defaultdict(list)
@@ -75,12 +76,11 @@ class Shop:
             self.run(command)
 
     def run(self, command):
-        output = self._shell(command)
+        self._shell(command)
         if command.startswith("kubectl config"):
             self._namespace = command.split()[-1]
         if command.startswith(("kubectl scale", "kubectl apply")):
             self._reconcile()
-        return output
 
     def _shell(self, command):
         environ = {
@@ -100,7 +100,6 @@ class Shop:
             check=False,
         )
         assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
-        return done.stdout
 
     def _reconcile(self):
         """Like a rollout that waits for unready pods, this never replaces a running pod."""
@@ -125,7 +124,7 @@ class Shop:
         token = self._pod.server.request("POST", url, {"spec": {}})["status"]["token"]
         (self._pod.folder / "new-token").write_text(token)
         (self._pod.folder / "new-token").replace(self._pod.folder / "token")
-        if (self._pod.folder / "namespace").read_text() != self._namespace:
+        if not self.nodes:  # a running node must not read half a file
             (self._pod.folder / "namespace").write_text(self._namespace)
         tree = yaml.safe_load((MANIFESTS / "image/supervisors.yaml").read_text())
         tree["children"] = [child for child in tree["children"] if "durable" in child]
@@ -137,54 +136,39 @@ class Shop:
             "listen": f"127.0.0.1:{port}",
             "authkey_file": str(self._folder / "authkey"),
             "cluster": tree["node"]["cluster"],
-            "preload": [*PRELOAD],
+            "preload": [*PRELOAD, "otp.durable.group_keeper", "otp.copies.lease_document"],
         }
-        (home / "tree.yaml").write_text(json.dumps(tree))
-        self._nodes[name] = subprocess.Popen(
-            [sys.executable, "-m", "otp", "run", home / "tree.yaml"],
-            cwd=home,
-            env=os.environ | {"OTP_RUNS_DIR": f"{home}/run", "PYTHONPATH": str(ROOT)},
-        )
+        with mock.patch.dict(os.environ, OTP_RUNS_DIR=f"{home}/run"):
+            self.nodes[name] = otp.start(otp.loads(json.dumps(tree)))
 
     def close(self):
-        for node in self._nodes.values():
-            node.terminate()
-        while self._nodes:
-            self._nodes.popitem()[1].wait(WAIT_SECONDS)
+        while self.nodes:
+            self.nodes.popitem()[1].stop()
         for name in PODS:
             (self._home(name) / "running").unlink(missing_ok=True)
 
-    def connect(self, name):
-        (run_dir,) = wait_for(lambda: [*self._home(name).glob(f"run/{name}.*")])
-        return otp.connect(run_dir=run_dir)
+    def diary(self, child, key):
+        return self.nodes["shop-1"].ref(Diary, child, key=key, timeout=WAIT_SECONDS)
 
     def write(self, line, after=0):
         """Writes to each key of each child, which passes the line on to the other child."""
-        with self.connect(PODS[1]) as node:
-            for key in KEYS:
-                for child, other in (CHILDREN, CHILDREN[::-1]):
-                    diary = node.ref(Diary, child, key=key, timeout=WAIT_SECONDS)
-                    diary.write(f"{line} in {child}", other, after)
-                    self.written[key].append(f"{line} in {child}")
+        for key in KEYS:
+            for child, other in (CHILDREN, CHILDREN[::-1]):
+                self.diary(child, key).write(f"{line} in {child}", other, after)
+                self.written[key].append(f"{line} in {child}")
 
     def wait_until_healthy(self):
-        def is_healthy(name):
-            with self.connect(name) as node:
-                status = node.status()
-                return status.ok and not status.warnings
+        for node in self.nodes.values():
+            wait_for(lambda node=node: (status := node.status()).ok and not status.warnings)
 
-        for name in PODS:
-            wait_for(partial(is_healthy, name))
-
-    def check_each_line_is_there_once(self):
+    def check_each_line_is_there_once(self, new_line):
         self.wait_until_healthy()
-        self.write("recovered")
-        with self.connect(PODS[2]) as node:
-            for key, lines in self.written.items():
-                for child in CHILDREN:
-                    diary = node.ref(Diary, child, key=key, timeout=WAIT_SECONDS)
-                    wait_for(lambda d=diary, lines=lines: {*d.read()} >= {*lines})
-                    assert sorted(diary.read()) == sorted(lines)
+        self.write(new_line)
+        for key, lines in self.written.items():
+            for child in CHILDREN:
+                diary = self.diary(child, key)
+                wait_for(lambda diary=diary, lines=lines: {*diary.read()} >= {*lines})
+                assert sorted(diary.read()) == sorted(lines)
 
 
 @pytest.fixture
@@ -194,7 +178,6 @@ def shop(pod, tmp_path):
         closing(Shop(pod, tmp_path, Path(short))) as shop,
     ):
         shop.run("kubectl apply -f shop.yaml")
-        shop.run("until kubectl exec shop-0 -- otp durable orders; do sleep 2; done")
         for child in CHILDREN:
             shop.run(f"kubectl exec shop-0 -- otp durable {child} --init")
         shop.wait_until_healthy()
@@ -202,19 +185,16 @@ def shop(pod, tmp_path):
         yield shop
 
 
-def test_every_acknowledged_change_comes_back_from_the_volumes(shop):
-    """One Lease is lost, and the other is still there."""
+def test_the_guide_brings_back_every_acknowledged_change_once(shop):
+    """One cluster goes both ways, since starting its nodes costs more than all else."""
     shop.run("kubectl get leases -o name | grep /otp-prod-shop-shows- | xargs kubectl delete")
-    with shop.connect("shop-0") as node:
-        wait_for(lambda: any(LOST in one.text for one in node.status().warnings))
+    wait_for(lambda: any(LOST in one.text for one in shop.nodes["shop-0"].status().warnings))
     assert LOST in GUIDE
     shop.write("without a Lease", after=5)  # these calls are usually pending in the export
     shop.follow("Recover from the volumes")
-    shop.check_each_line_is_there_once()
+    shop.check_each_line_is_there_once("after the import")
 
-
-def test_a_backup_comes_back_in_a_new_namespace(shop):
     shop.write("before the backup", after=5)
     shop.follow("Make a backup")
     shop.follow("Restore a backup into a new namespace")
-    shop.check_each_line_is_there_once()
+    shop.check_each_line_is_there_once("after the restore")

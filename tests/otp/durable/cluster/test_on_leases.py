@@ -1,5 +1,6 @@
 """Durable children whose records are in a Lease of a real API server."""
 
+import json
 import time
 from functools import partial
 
@@ -7,6 +8,8 @@ import pytest
 
 import otp
 from otp.copies.document_records import LOST
+from otp.copies.lease_document import ANNOTATION
+from otp.durable.folder import LAYOUT_FILE
 from otp.testing import eventually
 from tests import kubernetes_server
 from tests.kubernetes_proxy import api_proxy
@@ -15,6 +18,7 @@ from tests.otp.durable.nodes import WAIT_SECONDS, Nodes
 pytestmark = kubernetes_server.MARKS
 
 LEASE = "otp-prod-root-accounts-bcb74524"  # later versions must find it, too
+IDLE_SECONDS = 5
 wait_for = partial(eventually, within=WAIT_SECONDS, ignoring=(otp.OtpError,))
 
 
@@ -28,52 +32,57 @@ def refuse_to_take_over(nodes):
         (text,) = wait_for(lambda n=node: [w.text for w in n.status().warnings if LOST in w.text])
         assert f"leases/{LEASE}" in text and "stop all pods" in text
     with pytest.raises(otp.CallTimeout):
-        nodes.ref("a", timeout=3).deposit(100)
+        nodes.ref(min(nodes.running), timeout=2).read()
     assert {copy.role for copy in nodes.copies().values()} == {"follower"}
 
 
-def test_a_lease_that_is_lost_while_all_nodes_are_down_is_refused(pod, nodes):
+def noted_version(folder):
+    return json.loads((folder / LAYOUT_FILE).read_text())["bookmark"]["version"]
+
+
+def wait_until_idle(proxy, nodes):
+    """Waits for some seconds with at most one request a second from each node."""
+
+    def is_idle():
+        since = time.monotonic() - IDLE_SECONDS
+        count = sum(one.at > since and LEASE in one.path for one in proxy.requests)
+        return 0 < count <= IDLE_SECONDS * len(nodes.running)
+
+    began = time.monotonic()
+    wait_for(lambda: time.monotonic() > began + IDLE_SECONDS and is_idle())
+
+
+def test_a_child_fails_over_on_its_lease_and_refuses_a_lost_one(pod, nodes, monkeypatch):
+    """One cluster does it all, since starting its nodes costs more than all else."""
+
     def put_back(lease):
         metadata = {"name": LEASE, "annotations": lease["metadata"]["annotations"]}
         pod.server.request("POST", pod.leases, lease | {"metadata": metadata})
 
     url = f"{pod.leases}/{LEASE}"
-    assert nodes.start("abc").ref("a").deposit(1) == 1
-    nodes.complete()
-    older = pod.server.request("GET", url)
-    nodes.kill(writer := nodes.writer())
-    assert nodes.ref(min(nodes.running)).deposit(1) == 2
-    nodes.start(writer).complete()
-    newest_epoch = max(copy.epoch for copy in nodes.copies().values())
-    wait_for(lambda: {copy.epoch for copy in nodes.copies().values()} == {newest_epoch})
-    for name in "abc":
-        nodes.running.pop(name).stop()
+    with api_proxy(pod.server) as proxy, monkeypatch.context() as patch:
+        patch.setenv("KUBERNETES_SERVICE_PORT", str(proxy.port))
+        assert nodes.start("abc").ref("a").deposit(1) == 1
+        nodes.complete()
+        wait_until_idle(proxy, nodes)
+        older = pod.server.request("GET", url)
+        version = json.loads(older["metadata"]["annotations"][ANNOTATION])["version"]
+        nodes.kill(nodes.writer())
+        assert nodes.ref(min(nodes.running)).deposit(1) == 2
+        survivors = "".join(nodes.running)
+        for name in survivors:
+            wait_for(lambda name=name: noted_version(nodes.folder / name) > version)
+        for name in survivors:
+            nodes.running.pop(name).stop()
 
     latest = pod.server.request("GET", url)
     pod.server.request("DELETE", url)
-    refuse_to_take_over(nodes.start("abc"))
+    refuse_to_take_over(nodes.start(survivors))
 
-    nodes.kill("abc")
+    nodes.kill(survivors)
     put_back(older)  # this would fail if the nodes had created another Lease
-    refuse_to_take_over(nodes.start("abc"))
+    refuse_to_take_over(nodes.start(survivors))
 
-    # Nothing was changed meanwhile, so the latest Lease still fits.
-    nodes.kill("abc")
     pod.server.request("DELETE", url)
-    put_back(latest)
-    assert nodes.start("abc").ref("b").read() == 2
-
-
-def test_an_idle_child_makes_at_most_one_request_a_second_on_each_node(pod, nodes, monkeypatch):
-    with api_proxy(pod.server) as proxy:
-        monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(proxy.port))
-        nodes.options["shards"] = 4
-        nodes.start("abc").complete()
-
-        def is_calm():
-            since = time.monotonic() - 4
-            paths = [one for one in proxy.requests if one.at > since and LEASE in one.path]
-            return 0 < len(paths) <= 4 * len(nodes.running)
-
-        wait_for(is_calm)
-        nodes.kill("abc")
+    put_back(latest)  # nothing was changed meanwhile, so it still fits
+    assert nodes.ref(survivors[0]).read() == 2
