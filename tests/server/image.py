@@ -56,48 +56,52 @@ def check_host() -> None:
 def build(folder: Path, *, cache: Path) -> None:
     """Writes `vmlinux`, `system.img`, `volume.img` and the ssh `key` into an empty folder."""
     root = folder / "root"
-    root.mkdir()
-    _run("tar", "--extract", "--numeric-owner", "--file", _debian(cache), "--directory", root)
-    _copy_checkout(root / "srv/ballot")
+    unpack(debian(cache, PACKAGES), root)
+    copy_checkout(root / "srv/ballot")
     _download_wheels(root / "srv/wheels")
-    _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key")
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key")
     public_key = (folder / "key.pub").read_text()
     setup = ("bash", "/srv/ballot/tests/server/setup.sh", public_key)
-    _run("chroot", root, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", *setup)
-    (folder / "vmlinux").write_bytes(_unpack_kernel((root / "vmlinuz").read_bytes()))
-    _run("mke2fs", "-q", "-t", "ext4", "-d", root, folder / "system.img", "4G")
-    _run("mke2fs", "-q", "-t", "ext4", folder / "volume.img", "1G")
+    run("chroot", root, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", *setup)
+    (folder / "vmlinux").write_bytes(unpack_kernel((root / "vmlinuz").read_bytes()))
+    run("mke2fs", "-q", "-t", "ext4", "-d", root, folder / "system.img", "4G")
+    run("mke2fs", "-q", "-t", "ext4", folder / "volume.img", "1G")
     shutil.rmtree(root)
 
 
-def _debian(cache: Path) -> Path:
+def debian(cache: Path, packages: str) -> Path:
     """Returns an archive of a fresh Debian, which is installed once for each list of packages."""
-    digest = hashlib.sha256(PACKAGES.encode()).hexdigest()[:8]
+    digest = hashlib.sha256(packages.encode()).hexdigest()[:8]
     archive = cache / f"{SUITE}-{digest}.tar"
     if archive.exists():
         return archive
     query = ("--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian")
-    mirrors = _run("apt-get", "indextargets", *query).decode().split()
+    mirrors = run("apt-get", "indextargets", *query).decode().split()
     if not mirrors:
         raise CannotRun("apt has no mirror of Debian: apt-get update")
     unfinished = cache / "unfinished.tar"
-    options = ("--variant=minbase", f"--include={PACKAGES}")
+    options = ("--variant=minbase", f"--include={packages}")
     # The kernel has NVMe and ext4 built in, so it needs no initrd.
-    _run("env", "INITRD=No", "mmdebstrap", *options, SUITE, unfinished, mirrors[0])
+    run("env", "INITRD=No", "mmdebstrap", *options, SUITE, unfinished, mirrors[0])
     return unfinished.rename(archive)
 
 
-def _copy_checkout(target: Path) -> None:
+def unpack(archive: Path, root: Path) -> None:
+    root.mkdir()
+    run("tar", "--extract", "--numeric-owner", "--file", archive, "--directory", root)
+
+
+def copy_checkout(target: Path) -> None:
     target.mkdir()
-    names = _run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
-    files = _run("tar", "--create", "--null", "--files-from=-", "--ignore-failed-read", stdin=names)
-    _run("tar", "--extract", "--directory", target, stdin=files)
+    names = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    files = run("tar", "--create", "--null", "--files-from=-", "--ignore-failed-read", stdin=names)
+    run("tar", "--extract", "--directory", target, stdin=files)
 
 
 def _download_wheels(target: Path) -> None:
     """Fetches all that the server's pip needs, with the host's index and the locked versions."""
     settings = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())
-    _run(
+    run(
         *(sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"),
         *("--only-binary=:all:", f"--python-version={PYTHON}", f"--dest={target}"),
         "--constraint=requirements.lock",
@@ -108,16 +112,16 @@ def _download_wheels(target: Path) -> None:
     )
 
 
-def _unpack_kernel(image: bytes) -> bytes:
+def unpack_kernel(image: bytes) -> bytes:
     """Returns the ELF file inside a bzImage, which an emulated CPU would be slow to unpack."""
     # The offsets are those of the x86 boot protocol: setup_sects, payload_offset, payload_length.
     setup_bytes = (image[0x1F1] + 1) * 512
     offset, length = struct.unpack_from("<II", image, 0x248)
     payload = image[setup_bytes + offset :][:length]
-    return _run("zstd", "--decompress", stdin=payload[:-4])  # the last word is the unpacked size
+    return run("zstd", "--decompress", stdin=payload[:-4])  # the last word is the unpacked size
 
 
-def _run(*command: str | Path, stdin: bytes = b"") -> bytes:
+def run(*command: str | Path, stdin: bytes = b"") -> bytes:
     done = subprocess.run(
         command,
         input=stdin,

@@ -42,6 +42,7 @@ class Customers:
     def __init__(self, ports: list[int], seed: int) -> None:
         self.answers: list[Answer] = []
         self.complaints: list[Complaint] = []
+        self.failures: list[Complaint] = []  # all requests without a good answer
         self.visits = [0] * CUSTOMERS
         self._ports = ports
         self._randoms = [random.Random(f"{seed}/{number}") for number in range(CUSTOMERS)]
@@ -132,15 +133,20 @@ class Customers:
                 text = reply.read()
         except ConnectionRefusedError:
             self._complain(f"{request} was refused", began)
-            raise _Failed from None
+            raise self._failed(f"{request} was refused", began) from None
         except (ConnectionError, http.client.IncompleteRead):
-            raise _Failed from None  # a stopping uvicorn closes connections that it has not read
+            # A stopping uvicorn closes connections that it has not read.
+            raise self._failed(f"{request} lost its connection", began) from None
         if reply.status == 503:
             if time.monotonic() - began < CALL_SECONDS:
                 self._complain(f"{request} got 503", began)
-            raise _Failed
+            raise self._failed(f"{request} got 503", began)
         assert reply.status in (200, 202, 404), f"{request} got {reply.status}: {text!r}"
         return None if reply.status == 404 else json.loads(text)
+
+    def _failed(self, text: str, began: float) -> _Failed:
+        self.failures.append(Complaint(text, began, time.monotonic()))
+        return _Failed()
 
     def _complain(self, text: str, began: float) -> None:
         self.complaints.append(Complaint(text, began, time.monotonic()))
