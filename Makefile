@@ -49,7 +49,7 @@ SOAK_SCRIPTS ?= 200
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
-	test-compat test-previous record-release \
+	test-compat test-previous test-kubernetes record-release \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
@@ -75,6 +75,7 @@ help:
 	@echo '  make test-otp-only  install otp without ballot, and run the README examples'
 	@echo '  make test-portable  run the demo and the tests on a minimal system (needs root)'
 	@echo '  make test-server    follow the guides on a virtual server with systemd (needs root and QEMU)'
+	@echo '  make test-kubernetes run deploy/kubernetes through rollouts and failures (needs root and QEMU)'
 	@echo
 	@echo 'Search for rare bugs'
 	@echo '  make simulate       simulate replication with network faults and crashes (SEEDS=$(SEEDS))'
@@ -207,6 +208,9 @@ test-portable:
 
 test-server: $(READY)
 	$(BIN)/python -m tests.server $(ARGS)
+
+test-kubernetes: $(READY)
+	$(BIN)/python -m tests.kubernetes $(ARGS)
 
 # A failure does not stop the later runs. The chaos run exits with 77 where it is not permitted.
 soak: $(READY)
