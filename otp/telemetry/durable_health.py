@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -114,12 +114,17 @@ class Health(msgspec.Struct, frozen=True):
         # Every problem counts, apart from missing copies.
         return not replace(self, copies=0, shards=[shard]).problems()
 
-    def ready_shards(self, before: Mapping[int, bool]) -> dict[int, bool]:
+    def ready_shards(
+        self, before: Mapping[int, bool], barred: Collection[int] = ()
+    ) -> dict[int, bool]:
         """Returns the shards for which `node` is ready, and whether it has a copy of each.
 
         `before` is the last result. A shard becomes ready when it serves, and the node's copy, if
         any, is complete. From then on only a fault of that copy counts, because the loss of a peer
         or of the store hits all nodes alike. So does filling the copies that replace a lost peer's.
+
+        In the `barred` shards, `protect` would not let the node's class run. Others serve them, but
+        only until a rollout has replaced these, too.
         """
         ready = {}
         for shard in () if self.waits_for_data else self.shards:
@@ -130,6 +135,7 @@ class Health(msgspec.Struct, frozen=True):
                 is_ready = not (had_copy and is_faulty)
             else:
                 is_ready = own in ("", SLOW_DISK) and self.serves(shard)
+                is_ready &= shard.shard not in barred
             if is_ready:
                 ready[shard.shard] = self.node in shard.complete or (had_copy and bool(own))
         return ready

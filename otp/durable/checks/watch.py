@@ -78,6 +78,7 @@ class FitWatch:
         self.review()
         record = self._copy.table.notes.fit
         is_checking = self._check is not None or not record.cls
+        needs_check = record.cls != self._own and not record.trusts(self._own)
         verdict = self._verdict
         return FitStats(
             self._own,
@@ -86,6 +87,7 @@ class FitWatch:
             verdict.is_incompatible,
             verdict.rename,
             self.refusal,
+            awaits_check=needs_check and self._checked is None,
         )
 
     @property

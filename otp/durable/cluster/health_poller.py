@@ -147,11 +147,17 @@ class HealthPoller:
             node=self._server.node,
         )
         self._health = health
-        self._ready = health.ready_shards(self._ready)
+        self._ready = health.ready_shards(self._ready, self._barred(replies.get(health.node)))
         about = "1 if the child has served, and its copies on this node have caught up."
         ready = Metric(READY_METRIC, int(self._is_ready), {"group": self._group}, about)
         self._server.set_metrics([*health.metrics(self._group), ready])
         then(health)
+
+    def _barred(self, own: object) -> list[int]:
+        """Returns the shards whose data does not fit this node's class, or is not checked yet."""
+        if not self._config.protect or not isinstance(own, list):
+            return []
+        return [number for number, one in enumerate(own) if one and not one.fit.is_cleared]
 
 
 def ask_all(

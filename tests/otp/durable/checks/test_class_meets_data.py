@@ -1,11 +1,14 @@
 """A class meets data without a deploy: at a start, after a restore, or in a failover."""
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 import otp
+from otp.client.control_connection import ControlConnection
+from otp.core.requests import WhyNotReady
 from otp.telemetry.durable_health import GetHealth
 from otp.testing import eventually
 from tests.otp.durable.accounts import bank
@@ -147,8 +150,18 @@ def test_only_nodes_whose_class_fits_run_a_protected_child(otp_start, folder):
         nodes.cls = cls
         nodes.start(name, protect=True)
 
+    def why_not_ready(name):
+        with closing(ControlConnection.of(nodes.running[name].run_dir)) as control:
+            return "".join(control.ask(WhyNotReady(), timeout=WAIT_SECONDS))
+
+    def blames_the_class(name):
+        reason = why_not_ready(name)
+        assert reason, "a rollout would go on to the next node"
+        return "may not fit its data" in reason
+
     for cents, name in enumerate("ab", 501):
         restart(name, Renamed)
+        eventually(lambda name=name: blames_the_class(name), within=WAIT_SECONDS)
         eventually(lambda: warns(nodes.running["c"]), within=WAIT_SECONDS)
         assert nodes.ref(name).add(1) == cents
     nodes.complete()
@@ -159,8 +172,10 @@ def test_only_nodes_whose_class_fits_run_a_protected_child(otp_start, folder):
     nodes.cls = Wallet
     nodes.start("c", protect=True)
     eventually(lambda: nodes.ref("a").add(0), within=WAIT_SECONDS, ignoring=(otp.Undecodable,))
+    eventually(lambda: not why_not_ready("c"), within=WAIT_SECONDS)
     restart("c", Renamed)
     nodes.complete()
     durable(nodes.running["a"], "accounts", "--accept-class")
     nodes.kill(nodes.writer())
     assert nodes.ref(min(nodes.running)).add(1) == 1
+    eventually(lambda: not any(map(why_not_ready, nodes.running)), within=WAIT_SECONDS)
