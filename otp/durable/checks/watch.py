@@ -65,6 +65,7 @@ class FitWatch:
         self._checked: ShardNotes | None = None  # the notes when the last check began
         self._verdict = FitRecord()  # about the own class, even if the log is about another
         self._error = ""
+        self._log_end = _NEVER  # where the log ended when this follower first had all of it
         self._recheck_at = 0.0  # a fix may lie in code that the fingerprint does not cover
         self._elsewhere = ""  # why another shard keeps this one from running calls
         self._passed: set[int] = set()
@@ -162,12 +163,21 @@ class FitWatch:
             self._cancel()
             self._verdict = record
             return
-        is_current = bool(copy.followed_writer) and copy.table.position >= copy.visible
         is_due = self._checked is None or (self._verdict.warns and notes != self._checked)
-        if is_due and is_current and record.cls != self._own and not record.trusts(self._own):
+        needs_check = record.cls != self._own and not record.trusts(self._own)
+        if is_due and needs_check and self._has_caught_up():
             self._begin()
         if (scan := self._result()) is not None:
             self._conclude(record.begun(self._own), scan)
+
+    def _has_caught_up(self) -> bool:
+        """After a start, the table lacks the end of the log until the writer has confirmed it."""
+        copy = self._copy
+        state = copy.store.state()
+        if not state.voter or not copy.followed_writer:
+            return False
+        self._log_end = min(self._log_end, state.last.position)
+        return copy.table.position >= max(copy.visible, self._log_end)
 
     def _begin(self) -> None:
         self._cancel()
