@@ -21,12 +21,14 @@ from otp.copies.copy_requests import Bookmark, Changes, ClusterNodes
 from otp.copies.documents import Document, Json, Write
 from otp.copies.records import MAYBE_SAVED, CoordinationError, Records
 from otp.replication.messages import Record
+from otp.telemetry.durable_health import RECORDS_LOST
 
 FORMAT: Final = 1
 RECENT_CHANGES_MAX: Final = 64
 UNANSWERED_WRITES_MAX: Final = 3
 """Attempts of one change whose replies get lost."""
-LOST: Final = "it was deleted, replaced, or restored from a backup, so no copy may take over"
+LOST: Final = RECORDS_LOST
+"""Readiness looks for these words in the problem of a store."""
 
 
 class _Content(msgspec.Struct, frozen=True):

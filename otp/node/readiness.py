@@ -89,6 +89,8 @@ def _durable_problems(path: str, metrics: Sequence[Metric]) -> Iterator[str]:
         yield f"{path}: a shard has no writer yet; see `otp durable {address}`"
     elif any(values("durable_shard_class_misfit")):
         yield f"{path}: its class may not fit its data; see `otp durable {address}`"
+    elif any(values("durable_records_problem")):
+        yield f"{path}: its record store cannot be used; see `otp durable {address}`"
     else:
         yield f"{path}: its copies on this node have not caught up; see `otp durable {address}`"
 

@@ -17,6 +17,7 @@ UNFINISHED_IMPORT = (
 CANNOT_SCRUB = "cannot rewrite its file"
 MISMATCH_ADVICE = "Fix the class, or override the check with `otp durable {} --accept-class`"
 OTHER_DATA = "its data is missing: this node has seen other data than its folder has now"
+RECORDS_LOST = "it was deleted, replaced, or restored from a backup, so no copy may take over"
 DATA_REMEDY = (
     "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"
 )
@@ -125,7 +126,11 @@ class Health(msgspec.Struct, frozen=True):
 
         In the `barred` shards, `protect` would not let the node's class run. Others serve them, but
         only until a rollout has replaced these, too.
+
+        No shard becomes ready while the records are lost: a rollout would go on to stop writers
+        that nobody can replace, and the node's own copy may belong to an earlier group.
         """
+        has_records = RECORDS_LOST not in self.note
         ready = {}
         for shard in () if self.waits_for_data else self.shards:
             own = shard.missing.get(self.node, "")
@@ -135,7 +140,7 @@ class Health(msgspec.Struct, frozen=True):
                 is_ready = not (had_copy and is_faulty)
             else:
                 is_ready = own in ("", SLOW_DISK) and self.serves(shard)
-                is_ready &= shard.shard not in barred
+                is_ready &= has_records and shard.shard not in barred
             if is_ready:
                 ready[shard.shard] = self.node in shard.complete or (had_copy and bool(own))
         return ready

@@ -9,7 +9,7 @@ from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
 from otp.durable.cluster.health import CopyStats, shard_health
 from otp.node.readiness import why_not_ready
 from otp.spec.replicas import expanded
-from otp.telemetry.durable_health import NO_COPY, Health
+from otp.telemetry.durable_health import NO_COPY, RECORDS_LOST, Health
 
 DECLARED = WireSupervisor(
     "shop",
@@ -86,6 +86,7 @@ def test_the_store_counts_only_until_the_first_lease():
         ([], "have not caught up"),
         ([metric("ready", 0), metric("shard_writer", 0)], "no writer"),
         ([metric("ready", 0), metric("missing_data", 1)], "`otp durable accounts --init`"),
+        ([metric("ready", 0), metric("records_problem", 1)], "its record store cannot be used"),
     ],
 )
 def test_a_durable_child_says_what_it_waits_for(metrics, text):
@@ -125,3 +126,11 @@ def test_once_a_shard_has_served_only_the_own_copy_counts(surveys, expected):
         found.append(bool(ready))
     assert found == expected
     assert not replace(health, data="missing").ready_shards(ready)
+
+
+def test_lost_records_keep_a_new_node_unready_but_not_a_running_one():
+    health = Health(3, [shard_health(0, 3, "b", WELL)], "", node="a")
+    ready = health.ready_shards({})
+    lost = replace(health, note=f"record store leases/orders: {RECORDS_LOST}; stop all pods")
+    assert lost.ready_shards({}) == {}
+    assert lost.ready_shards(ready) == ready == {0: True}
