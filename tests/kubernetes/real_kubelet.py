@@ -16,6 +16,7 @@ from tests.kubernetes.guide import IMAGE, NAMESPACE, SECONDS_MAX, Operator, bloc
 from tests.kubernetes.image import WORKDIR, edit, inside
 from tests.kubernetes.scenario import JOB_OUTPUT
 from tests.server.image import run
+from tests.shop.editions import replaced
 
 ORDERS = 5
 REQUEST_SECONDS_MAX = 60
@@ -48,7 +49,8 @@ def play(
         _adapt_manifests(operator.manifests, pods)
         stack.push(lambda failure, *_: failure is AssertionError and _describe(operator))
         with timed("guest: install"):
-            operator.type(block("--init"))
+            # Each attempt starts Python, which takes the CPU from the starting pods.
+            operator.type(replaced(block("--init"), "sleep 5", "sleep 30"))
             operator.await_health(pods)
             _expose(api)
         with timed("guest: orders"):
@@ -79,6 +81,7 @@ def _adapt_tree(tree: Path, pods: int) -> None:
     """Changes only the number of copies, and time limits that an emulated CPU cannot meet."""
     edit(tree, "copies: 3", f"copies: {min(pods, 3)}")
     edit(tree, *LONG_LEASE)
+    edit(tree, "ready: {", "ready: {timeout: 10m, ")
 
 
 def _adapt_manifests(folder: Path, pods: int) -> None:
