@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, closing
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -47,7 +47,7 @@ def play(
             stack.callback(qemu.kill)
         operator = Operator(api, folder)
         _adapt_manifests(operator.manifests, pods)
-        stack.push(lambda failure, *_: failure is AssertionError and _describe(operator))
+        stack.enter_context(_describing_failures(operator))
         with timed("guest: install"):
             # Each attempt starts Python, which takes the CPU from the starting pods.
             operator.type(replaced(block("--init"), "sleep 5", "sleep 30"))
@@ -113,6 +113,11 @@ def _insist(method: str, path: str, body: object = None) -> dict:
     return wait_for(attempt, ignoring=(httpx.HTTPError,), what=f"{method} {path}").json()
 
 
-def _describe(operator: Operator) -> None:
-    """Puts the state of the pods into the transcript."""
-    operator.type("kubectl describe pods; kubectl logs --selector app --prefix --tail 200 || true")
+@contextmanager
+def _describing_failures(operator: Operator) -> Iterator[None]:
+    """Puts the pods' events and logs into the transcript, since they end with the guest."""
+    try:
+        yield
+    except Exception:
+        operator.type("kubectl describe pods; kubectl logs -l app --prefix --tail 200 || true")
+        raise
