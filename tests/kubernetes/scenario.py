@@ -154,6 +154,13 @@ class Scenario:
         self.operator.type("kubectl delete -f deploy/kubernetes/job.yaml")
 
     def check_at_rest(self) -> None:
+        refused = [e for e in self.api.requests_of_pods() if e["responseStatus"]["code"] == 403]
+        assert not refused, f"the Role does not allow {refused[0]}"
+        self._check_containers()
+        if self.customers.answers:  # the steps `idle` and `job` have no customers
+            self._count_money()
+
+    def _count_money(self) -> None:
         """After the last deferred call, each order has been charged and booked exactly once."""
 
         def books_at_rest() -> audit.Books | None:
@@ -170,9 +177,6 @@ class Scenario:
         assert statuses.get("paid"), f"nothing was sold: {statuses}"
         starts = len(self.witnesses.starts())
         print(f"    {len(self.customers.answers)} answers, orders {statuses}, {starts} starts")
-        refused = [e for e in self.api.requests_of_pods() if e["responseStatus"]["code"] == 403]
-        assert not refused, f"the Role does not allow {refused[0]}"
-        self._check_containers()
 
     def figures(self) -> list[tuple[str, Figure]]:
         """Returns each figure with the step that measures it."""
