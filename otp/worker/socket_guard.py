@@ -6,10 +6,12 @@ import _thread
 import sys
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from otp.core.errors import OtpError
 from otp.worker import process_end
+
+R = TypeVar("R")
 
 FORKED = "a process forked by a worker cannot use the worker's connections; use an otp.Client there"
 
@@ -28,20 +30,20 @@ class SocketGuard:
         """Whether this is the thread that runs the handlers."""
         return _thread.get_ident() == self.main
 
-    def run(self, action: Callable[..., object], *arguments: Any) -> None:
-        """Calls an action that reads or writes the sockets."""
+    def run(self, action: Callable[..., R], *arguments: Any) -> R | None:
+        """Calls an action that reads or writes the sockets. Returns its result if it runs now."""
         if process_end.is_forked_again:  # before the lock, which a thread of the parent may hold
             if not self._has_warned:
                 self._has_warned = True
                 print(f"message dropped: {FORKED}", file=sys.stderr)
-            return
+            return None
         with self._lock:
             if self._is_busy:
                 self._deferred.append((action, arguments))
-                return
+                return None
             try:
                 self._is_busy = True
-                action(*arguments)
+                return action(*arguments)
             finally:
                 try:
                     while self._deferred:
