@@ -19,6 +19,7 @@ import pytest
 
 from otp.client.run_dir import RUNS_DIR
 from otp.copies.disks import is_on_disk
+from otp.core import short_path
 from tests.browser import SHARED_CHROMIUM, chromium
 from tests.gate import Gate
 from tests.orphans import describe, mark_session, survivors
@@ -110,6 +111,19 @@ def on_shared_node(shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv(RUNS_DIR, shared_node.runs)
     yield shared_node.grow
     shared_node.clear()
+
+
+@pytest.fixture(scope="module", params=["short", pytest.param("long", marks=pytest.mark.long)])
+def call_path(request: pytest.FixtureRequest) -> Iterator[str]:
+    """Runs a test with the short path of calls and without it, so that they cannot drift apart.
+
+    It sets the path for this process and for new nodes, so a fixture with a node must request it.
+    """
+    is_on = request.param == "short"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(short_path, "IS_ON", is_on)
+        patch.setenv(short_path.LONG_PATH_VARIABLE, "" if is_on else "1")
+        yield request.param
 
 
 @pytest.fixture(scope="session")

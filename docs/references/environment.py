@@ -139,6 +139,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "BALLOT_ABSENT_SECONDS BALLOT_WRITER_SECONDS": "change timeouts in tests",
     "PYTHONHASHSEED": "makes the two processes of `check_projection` differ",
     "OTP_FAULTS": "lets `otp.testing` inject faults",
+    "OTP_TEST_LONG_PATH": "turns off the short path of calls, so that tests run both ways",
     "OTP_TEST_FOLDER": "lets the nodes of `otp_start` use a `tmp_path` in RAM",
     "PYTEST_CURRENT_TEST": "makes the refusal of a folder in RAM name the fixture to use",
     "OTP_FORKED_PACKAGE OTP_USER_PYTHONPATH OTP_ZYGOTE_EXCLUDED OTP_ZYGOTE_PROC": "for the zygote",

@@ -19,7 +19,7 @@ CASES = random_cases(seed=1, count=100)
 
 
 @pytest.fixture(scope="module")
-def comparer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Comparer]:
+def comparer(tmp_path_factory: pytest.TempPathFactory, call_path: str) -> Iterator[Comparer]:
     with tempfile.TemporaryDirectory(prefix="otp") as runs, pytest.MonkeyPatch.context() as patch:
         patch.setenv(RUNS_DIR, runs)
         with start_comparer(tmp_path_factory.mktemp("differential")) as started:

@@ -1,4 +1,4 @@
-"""Starts actors on the shared node."""
+"""Starts actors on the shared node. Each test runs with the short path of calls and without it."""
 
 from __future__ import annotations
 
@@ -12,8 +12,20 @@ import otp
 from tests.shared_node import PRELOAD, SharedNode
 
 
+@pytest.fixture(scope="module", autouse=True)
+def both_paths(call_path):
+    """A file that starts no actor overrides this."""
+
+
 @pytest.fixture(scope="module")
-def module_node(request):
+def shared_node(call_path, shared_node):
+    """The node of all other tests keeps the short path."""
+    with closing(SharedNode()) as own:
+        yield shared_node if call_path == "short" else own
+
+
+@pytest.fixture(scope="module")
+def module_node(request, call_path):
     """A node that preloads the test file. Otherwise each worker imports asyncio, or even pytest."""
     with closing(SharedNode(preload=(*PRELOAD, request.module.__name__))) as node:
         yield node

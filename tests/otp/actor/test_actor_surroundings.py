@@ -21,7 +21,7 @@ NOBODY = 65534
 
 
 @pytest.fixture(scope="module")
-def two_users():
+def two_users(call_path):
     if os.getuid() != 0:
         pytest.skip("only root can start another user")
     children = [otp.ChildSpec("own", Branch), otp.ChildSpec("other", Branch, user="nobody")]

@@ -23,7 +23,7 @@ NEW_YEAR = datetime.datetime(2027, 1, 1, 0, 30, tzinfo=ZoneInfo("Europe/Berlin")
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory):
+def pair(tmp_path_factory, call_path):
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
     key = key_file(tmp_path_factory.mktemp("key"))
 

@@ -17,6 +17,11 @@ PYRIGHT = shutil.which("pyright", path=ROOT / ".venv/node_modules/.bin")
 """`.ci/run` installs it there. One on the PATH may have another version, or download one."""
 
 
+@pytest.fixture
+def both_paths():
+    """No call is made here."""
+
+
 @pytest.mark.long
 @pytest.mark.skipif(PYRIGHT is None, reason="pyright is missing: see .ci/run")
 def test_pyright_reports_exactly_the_marked_lines(tmp_path):
