@@ -33,9 +33,10 @@ class Outgoing:
 
     def send(self, frame: bytes, to: str, until: float | None = None) -> None:
         """Sends a frame to the mailroom. Raises Overloaded if that does not read until then."""
-        self._guard.run(self._send, frame, to, until)
+        self._guard.run(self.send_guarded, frame, to, until)
 
-    def _send(self, frame: bytes, to: str, until: float | None) -> None:
+    def send_guarded(self, frame: bytes, to: str, until: float | None) -> None:
+        """Does the work of `send`. The caller must have the guard."""
         try:
             if (self.holds_messages or self._batches) and self._holds():
                 self._mailroom.send(frame, to, until)
