@@ -132,10 +132,19 @@ def test_without_descriptors_the_body_is_in_the_frame(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("more", [(2 << 20) - 1, 2 << 20, (4 << 20) + 1])
+@pytest.mark.parametrize("more", [(2 << 20) - 1, 2 << 20, (4 << 20) + 1, (16 << 20) + 1])
 def test_a_file_with_huge_pages_has_exactly_its_contents(more):
     data = Random(0).randbytes(large.SMALL_PAGES_BYTES + more)
     file = MemoryFile.join([data[:5], data[5:]])
     file.read()[-2] ^= 1
     assert file.size == len(data)
     assert bytes(file.read()) == data
+
+
+@pytest.mark.parametrize(("size", "start"), [(999, large.SMALL_PAGES_BYTES), (1000, 0)])
+def test_only_a_very_large_file_begins_with_huge_pages(monkeypatch, size, start):
+    asked = []
+    monkeypatch.setattr(large, "ALL_HUGE_BYTES_MIN", 1000)
+    monkeypatch.setattr(large, "allocate_huge_pages", lambda fd, *part: asked.append(part))
+    MemoryFile.write([bytes(5), bytes(size - 5)])
+    assert asked == [(start, size)]
