@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 import otp
 from otp.core.codec import dump, encode
 from otp.core.frames import (
     CALL,
+    CAPACITY,
     CAST,
     ERROR,
     PICKLE,
@@ -225,3 +228,39 @@ def test_a_pickled_request_has_the_same_worker(features: object) -> None:
             assert pool.add(WaitingCall(envelope, b"", 1.0), 0.0) is None
             chosen += pool._queues
         assert encoding == PICKLE and chosen[0] == chosen[1]
+
+
+def _random_calls(seed: int) -> list[object]:
+    """Returns who gets which call, among workers that answer, stream and change their capacity."""
+    random = Random(seed)
+    room = PoolRoom(queue_max=seed % 4)
+    running: list[tuple[Endpoint, int]] = []
+    seen: list[object] = []
+    for ref in range(1, 100):
+        step, worker = random.random(), random.choice(room.workers)
+        if step < 0.4:
+            room.call(ref)
+        elif step < 0.9 and running:
+            worker, answered = running.pop(random.randrange(len(running)))
+            room.send(worker, REPLY, CLIENT, ref=answered)
+        elif step >= 0.9:
+            room.send(worker, CAPACITY, "", ref=random.randint(1, 3), ttl=random.randint(0, 1))
+        new = room.taken()
+        running += [(one, r) for one, refs in zip(room.workers, new, strict=True) for r in refs]
+        seen.append((new, [(answer.kind, answer.ref) for answer in taken(room.caller)]))
+    return seen
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_skipping_the_queue_changes_no_choice(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    skipping = _random_calls(seed)
+    monkeypatch.setattr(WorkerPool, "start_at_once", lambda *_: None)
+    assert _random_calls(seed) == skipping
+
+
+def test_a_call_for_an_idle_worker_skips_the_queue(
+    room: PoolRoom, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(WorkerPool, "add")
+    room.call(1, 2)
+    assert room.taken() == [[1], [2]]
