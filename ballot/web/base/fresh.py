@@ -20,6 +20,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from heapq import nlargest
+from math import inf
 from typing import Any
 
 from ballot.client import WAKE_SECONDS_MAX
@@ -41,6 +42,12 @@ NOTED_MAX = 100
 _OF_OFFICERS = re.compile(r"/office/+([^/]+)/+([^/]+)")
 
 _deadline = ContextVar[float | None]("deadline", default=None)
+_began = ContextVar[float]("began", default=inf)
+
+
+def request_began() -> float:
+    """Returns when the present request arrived (monotonic), or infinity outside of a request."""
+    return _began.get()
 
 
 def page_timeout() -> asyncio.Timeout:
@@ -97,6 +104,7 @@ class FreshReads:
     async def _wait(self, key: str, *, also_noted: bool) -> None:
         """Waits until the reader has all that was confirmed until now, or until the time is up."""
         reader, now = self._reader, time.monotonic()
+        _began.set(now)
         questions, is_complete = reader.questions(key) if key else ([], True)
         if not is_complete or (also_noted and self._look_up.began_at < reader.unknown_at):
             with suppress(TimeoutError):

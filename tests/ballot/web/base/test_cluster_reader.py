@@ -7,12 +7,14 @@ import time
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from ballot.election.history import HISTORY, Change
 from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Status
 from ballot.requests import Projected
+from ballot.web.base import cluster_reader
 from ballot.web.base.api_types import Turnout
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from otp.copies.copy_requests import Changes
@@ -60,6 +62,45 @@ def test_a_copy_whose_projection_has_stopped_is_like_one_that_does_not_answer(
     assert asyncio.run(reader.history("lake/site")) == [Change(1, "a", 1, "election_created")]
     stopped |= {*MEMBERS}
     assert asyncio.run(reader.history("lake/site")) == []
+
+
+def test_the_history_is_kept_only_while_the_nearest_copy_says_that_its_log_is_the_same(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    reader = ClusterReader("MI", Path("nowhere"))
+    known = reader._known["lake/site"] = KnownElection(
+        "lake/site", RECORD, definition("irv", "a b")
+    )
+    log, silent, asked = ["a"], set[str](), []
+
+    async def project(key: str, name: str, node: str, wake: bool = True) -> Projected | None:
+        asked.append(name)
+        changes = [{"number": 1, "id": id, "at": 1, "kind": "election_created"} for id in log]
+        values = {SUMMARY: {"status": "open"}, HISTORY: changes, "definition": known.definition}
+        return None if node in silent else Projected(len(log), values[name])
+
+    def page(*, reads: bool = True) -> tuple[str, bool]:
+        """Returns the ids in the history, and whether a copy was asked for them."""
+        began = time.monotonic()
+        asked.clear()
+        if reads:
+            asyncio.run(reader.catch_up("lake/site"))
+        changes = asyncio.run(reader.history_since(known, began))
+        return "".join(change.id for change in changes), HISTORY in asked
+
+    monkeypatch.setattr(reader, "_project", project)
+    assert [page(), page()] == [("a", True), ("a", False)]
+    log.append("b")
+    assert [page(reads=False), page(), page()] == [("ab", True), ("ab", True), ("ab", False)]
+    log[1], known.record = "c", msgspec.structs.replace(RECORD, epoch=2)  # as after a recovery
+    assert [page(), page()] == [("ac", True), ("ac", False)]
+    silent |= {*MEMBERS}
+    assert page() == ("", True)
+    silent &= {"MI-A-1"}
+    assert [page(), page()] == [("ac", True), ("ac", True)]
+    silent.clear()
+    monkeypatch.setattr(cluster_reader, "KEPT_CHANGES_MAX", 1)
+    assert [page(), page()] == [("ac", True), ("ac", True)]
 
 
 def test_an_election_that_the_site_cannot_read_does_not_stop_the_others(
