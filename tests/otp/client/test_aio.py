@@ -16,9 +16,9 @@ import pytest
 
 import otp
 from otp.client import aio, async_client, start
-from otp.core.codec import encode
+from otp.core.codec import decode_envelope, encode
 from otp.core.frames import HELLO, Envelope
-from otp.core.transport import with_length
+from otp.core.transport import FrameSocket, with_length
 from otp.testing import eventually
 from tests.otp import programs
 from tests.otp.counters import Add, Answer, Counter, Wait
@@ -362,6 +362,40 @@ def test_two_tasks_close_a_client_whose_mailroom_does_not_read(
             await sending
             client.close()
             await asyncio.gather(client.wait_closed(), client.wait_closed())
+
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "mailroom.sock"))
+        listener.listen()
+        listener.setblocking(False)
+        run(work)
+
+
+def test_what_follows_a_lone_call_is_written_in_order_and_the_loop_comes_to_rest(
+    tmp_path: Path,
+) -> None:
+    async def work() -> None:
+        loop = asyncio.get_running_loop()
+        client = otp.AsyncClient(str(tmp_path / "mailroom.sock"))
+        connecting = asyncio.create_task(client.cast("0", 0))
+        mailroom, _ = await loop.sock_accept(listener)
+        mailroom.send(with_length(encode(Envelope(HELLO, "<1.c1@a>", "a"))))
+        await connecting
+        messages = [client.call("1", 0, timeout=SECONDS_MAX)]
+        messages += [client.cast(str(n), "x" * 100_000) for n in range(2, 8)]
+        tasks = [asyncio.create_task(message) for message in messages]
+        frames, arrived, readable = FrameSocket(mailroom), [], asyncio.Event()
+        loop.add_reader(mailroom, readable.set)
+        while len(arrived) < 8:
+            await readable.wait()
+            readable.clear()
+            arrived += [decode_envelope(frame).to for frame in frames.receive()]
+        assert "".join(arrived) == "01234567"
+        assert client._connection is not None
+        assert not loop.remove_writer(client._connection.frames.sock)
+        loop.remove_reader(mailroom)
+        frames.close()
+        with pytest.raises(otp.Disconnected):
+            await tasks[0]
 
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "mailroom.sock"))
