@@ -11,7 +11,7 @@ import datetime
 import numbers
 import sys
 import typing
-from collections.abc import Callable, Iterable, Iterator, Sized
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -59,16 +59,13 @@ def short_fields(fields: Iterable[tuple[str, Any]]) -> bytes:
 
 
 def _as_key(value: Any) -> msgspec.Raw | None:
-    if type(value).__module__ == "builtins" and _length(value) > KEY_BYTES_MAX:
+    cls = type(value)
+    if cls.__module__ == "builtins" and hasattr(cls, "__len__") and len(value) > KEY_BYTES_MAX:
         return None
     data = encoded(value)
     if data is None and isinstance(value, numbers.Integral | str):  # such as those of numpy
         data = encoded(str.__str__(value) if isinstance(value, str) else int(value))
     return None if data is None or len(data) > KEY_BYTES_MAX else msgspec.Raw(data)
-
-
-def _length(value: Any) -> int:
-    return len(value) if isinstance(value, Sized) else 0
 
 
 # ---------------------------------------------------------------- checks of requests and replies
