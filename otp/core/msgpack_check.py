@@ -20,6 +20,9 @@ from msgspec import inspect as types
 SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
 KEY_BYTES_MAX = 4096
 """The longest field by which a pool can choose a worker, if the request is pickled."""
+SMALL_PARTS_MAX = 64
+SMALL_PART_BYTES_MAX = 1024
+"""The limits of `is_small`: checking more would cost more than it saves."""
 
 Check = Callable[[Any], bool]
 _encode = msgspec.msgpack.Encoder().encode
@@ -43,6 +46,25 @@ def is_plain(value: Any) -> bool:
     if type(value) is dict:
         return SCALARS.issuperset(map(type, value)) and all(map(is_plain, value.values()))
     return type(value) in SCALARS
+
+
+def is_small(value: Any) -> bool:
+    """Whether a value consists of a few short scalars, lists, tuples and dictionaries.
+
+    Encoding such a value runs no code of the program, and needs no file.
+    """
+    parts = [value]
+    for part in parts:
+        cls = type(part)
+        if cls is dict or cls is list or cls is tuple:
+            if len(parts) + len(part) > SMALL_PARTS_MAX:
+                return False
+            parts += part
+            if cls is dict:
+                parts += part.values()
+        elif cls not in SCALARS or part.__sizeof__() > SMALL_PART_BYTES_MAX:
+            return False
+    return True
 
 
 def loaded(module: str, name: str) -> Any:

@@ -1,4 +1,4 @@
-"""A pickler is prepared only when it meets an object that is not built in."""
+"""Built-in values are pickled in fewer steps, with the same result."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from multiprocessing.context import get_spawning_popen
 
 import pytest
 
-from otp.core import codec, pickling
+import otp
+from otp.core import codec, msgpack_check, pickling
+from otp.core.frames import TRUSTED
+from otp.worker.methods import methods_of
 
 
 def test_built_in_values_need_no_preparation(monkeypatch):
@@ -46,3 +49,35 @@ def test_our_own_reducers_count_for_the_very_first_object():
         with pytest.raises(TypeError, match="a multiprocessing queue or connection"):
             codec.dump_pickled([1, reader])
     assert get_spawning_popen() is None
+
+
+class Store(otp.Actor):
+    def put(self, value, type=None, shelf: int = 3):
+        return value
+
+
+CYCLE: list[object] = []
+CYCLE.append(CYCLE)
+SMALL = [{"id": 7, "tags": ["a", b"b"], (1, 2): None}, (), [2**99], ["\ud800"], ["x" * 900] * 5]
+
+
+@pytest.mark.parametrize("value", SMALL, ids=range(len(SMALL)))
+@pytest.mark.parametrize("more", [{}, {"type": [1.5]}, {"shelf": 4}])
+def test_a_small_value_has_the_same_bytes_both_ways(monkeypatch, value, more):
+    method = methods_of(Store)["put"]
+
+    def encodings():
+        call = method.dump_call({"value": value, **more}, is_local=True)
+        return call, method.dump_result(value, TRUSTED, True)
+
+    assert msgpack_check.is_small(value)
+    short = encodings()
+    monkeypatch.setattr(msgpack_check, "is_small", lambda _: False)
+    assert encodings() == short
+
+
+@pytest.mark.parametrize(
+    "value", [CYCLE, [0] * 100, "x" * 2000, 1j, Noisy(), {1j: 0}, {0: 1j}], ids=range(7)
+)
+def test_long_values_and_other_objects_are_not_small(value):
+    assert not msgpack_check.is_small([value])
