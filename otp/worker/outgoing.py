@@ -28,17 +28,18 @@ class Outgoing:
         self.holds_messages = False
         self.is_waiting = False
         """True while the main thread waits for the sockets."""
-        self._has_held = False
-        self._batches: dict[int, int] = {}  # by thread: how many blocks it is in
+        self.has_held = False
+        """True if `holds_messages` has kept a frame since the last `write`."""
+        self.batches: dict[int, int] = {}
+        """By thread: how many blocks of `batch` it is in."""
 
     def send(self, frame: bytes, to: str, until: float | None = None) -> None:
         """Sends a frame to the mailroom. Raises Overloaded if that does not read until then."""
-        self._guard.run(self.send_guarded, frame, to, until)
+        self._guard.run(self._send, frame, to, until)
 
-    def send_guarded(self, frame: bytes, to: str, until: float | None) -> None:
-        """Does the work of `send`. The caller must have the guard."""
+    def _send(self, frame: bytes, to: str, until: float | None) -> None:
         try:
-            if (self.holds_messages or self._batches) and self._holds():
+            if (self.holds_messages or self.batches) and self._holds():
                 self._mailroom.send(frame, to, until)
             else:
                 self._mailroom.send_now(frame, to, until)
@@ -60,7 +61,7 @@ class Outgoing:
     def _sending(self, queue: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         try:
             queue(*arguments)
-            if (self.holds_messages or self._batches) and self._holds():
+            if (self.holds_messages or self.batches) and self._holds():
                 return
             lanes = self.lanes
             if lanes is not None and lanes.unwritten and lanes.write() and self.is_waiting:
@@ -76,36 +77,36 @@ class Outgoing:
 
     def _holds(self) -> bool:
         """Whether the frames that this thread has just queued must wait."""
-        if self._has_held:
+        if self.has_held:
             return True
         thread = _thread.get_ident()
-        self._has_held = self.holds_messages and thread == self._guard.main and not self.is_waiting
-        return self._has_held or thread in self._batches
+        self.has_held = self.holds_messages and thread == self._guard.main and not self.is_waiting
+        return self.has_held or thread in self.batches
 
     @contextlib.contextmanager
     def batch(self) -> Iterator[None]:
         """Holds the messages of this thread until the end of the block."""
         thread = _thread.get_ident()
-        self._batches[thread] = self._batches.get(thread, 0) + 1
+        self.batches[thread] = self.batches.get(thread, 0) + 1
         try:
             yield
         finally:
-            self._batches[thread] -= 1
-            if not self._batches[thread]:
-                del self._batches[thread]
+            self.batches[thread] -= 1
+            if not self.batches[thread]:
+                del self.batches[thread]
                 self.sending(lambda: None)
 
     def write(self) -> bool:
         """Writes what the sockets accept, before a wait. Returns False if it lost the mailroom."""
         lanes, mailroom = self.lanes, self._mailroom
-        if not (self._has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten)):
+        if not (self.has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten)):
             return True
         before = mailroom.fd
         self._guard.run(self._write)
         return mailroom.fd == before
 
     def _write(self) -> None:
-        self._has_held = False
+        self.has_held = False
         if self.lanes is not None and self.lanes.unwritten:
             self.lanes.write()
         try:
