@@ -152,6 +152,8 @@ OTP: Final[Mapping[str, str]] = {
         messages waiting for another node to connect | {otp.mailroom.peers:BACKLOG_BYTES_MAX bytes}
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
+        lanes of direct handles to one actor | {otp.worker.lanes:DIRECT_LANES_MAX}; further callers
+            use the mailroom
         the `args` of a child, with the variables of its script
             | {otp.core.transport:FRAME_BYTES_MAX bytes}
         postponed messages of a state machine | {otp.worker.state_machine:POSTPONED_MAX}

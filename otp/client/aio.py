@@ -217,9 +217,12 @@ class AsyncNode(AsyncNames):
         timeout: float | None = None,
         key: str | None = None,
         request_id: str | None = None,
+        direct: bool = False,
     ) -> type[R]:
         """Returns a handle to an actor, whose methods and casts you await. See `Client.ref`."""
-        return self.client.ref(cls, to, timeout=timeout, key=key, request_id=request_id)
+        return self.client.ref(
+            cls, to, timeout=timeout, key=key, request_id=request_id, direct=direct
+        )
 
     def keys(self, path: str, *, timeout: float = 5.0) -> AsyncIterator[str]:
         """Iterates over all keys of a durable child, with `async for`. See `Client.keys`."""

@@ -161,6 +161,7 @@ class DurableKit:
         timeout: float | None = None,
         key: str | None = None,
         request_id: str | None = None,
+        direct: bool = False,
     ) -> R:
         """Returns a handle for a durable key, as a node does. Nothing times out."""
         return cast("R", self._handle(False, cls, to, key=key, request_id=request_id))

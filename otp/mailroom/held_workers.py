@@ -143,7 +143,8 @@ class HeldWorkers:
             if drain is not None:
                 drain.delivered(envelope)
             return False
-        if drain is not None and envelope.frm not in hold.senders and _may_need(drain, envelope):
+        is_in_order = envelope.frm not in hold.senders
+        if drain is not None and is_in_order and _may_need(drain, envelope, self._outbox.now()):
             self._pass(drain, [HeldMessage(envelope, frame, 0.0)])
         else:
             self._keep(hold, envelope, frame)
@@ -152,6 +153,15 @@ class HeldWorkers:
     def covers(self, envelope: Envelope) -> bool:
         """Whether the receiver of a message is being replaced."""
         return self.is_active and self._hold_for(envelope) is not None
+
+    def is_replacing(self, worker: Endpoint) -> bool:
+        """Whether a worker is held or drains."""
+        return worker.process in self._holds or worker.process in self._drains
+
+    def waits_changed(self) -> None:
+        """A process waits for another one, although no message has passed here."""
+        if self._drains:
+            self._outbox.at_end_of_round(self._check_progress)
 
     def _hold_for(self, envelope: Envelope) -> _Hold | None:
         if (hold := self._by_address.get(envelope.to)) is not None:
@@ -270,10 +280,11 @@ class HeldWorkers:
             self._deliver(envelope, frame, drain.worker)
 
 
-def _may_need(drain: DrainWatch, envelope: Envelope) -> bool:
+def _may_need(drain: DrainWatch, envelope: Envelope, now: float) -> bool:
     """Whether a message may resume a suspended worker, or bring the result for an open call."""
     worker = drain.worker
     if not (drain.takes_callbacks and worker.open):
         return False
     is_result = envelope.kind != CALL and envelope.to == worker.process
-    return envelope.codec == SYSTEM or (is_result and bool(worker.pending_calls))
+    may_have_calls = bool(worker.pending_calls) or now < worker.lent_until
+    return envelope.codec == SYSTEM or (is_result and may_have_calls)

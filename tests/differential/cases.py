@@ -203,6 +203,12 @@ def random_cases(seed: int, count: int) -> list[Case]:
     return cases + [replace(case, prefetch=random.choice((1, 2, 50))) for case in complete]
 
 
+def for_direct_handle(case: Case) -> Case:
+    """Returns the case with a blocking handle, and mostly on a route that can have a lane."""
+    route = case.route if case.route in (NO_FORK, "other node") else "path"
+    return replace(case, handle="blocking", route=route)
+
+
 def _draw(random: Random, route: str) -> Case:
     names = [name for name in CHOICES if random.random() < CHANCE_OF_ALTERNATIVE]
     case = Case(route, **{name: random.choice(CHOICES[name]) for name in names})

@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 import otp
 from otp.client.run_dir import socket_in
@@ -46,6 +47,10 @@ class Comparer:
     """Makes all calls from the node `near`. Both nodes import modules from `folder`."""
 
     def __init__(self, folder: Path, near: otp.Node, far: otp.Node) -> None:
+        self.direct = False
+        """Whether blocking handles have `direct=True`."""
+        self.over_lanes = 0
+        """The cases whose handle had a lane when they began."""
         self._folder = folder
         self._near = near
         self._far = far
@@ -84,11 +89,22 @@ class Comparer:
     async def _through_handle(self, case: Case) -> Observation:
         with self._imported(case) as module, self._started(case, module) as address:
             if case.handle == "blocking":
-                handle = self._near.ref(module.Subject, address, timeout=WAIT_SECONDS)
+                handle = self._near.ref(
+                    module.Subject, address, timeout=WAIT_SECONDS, direct=self.direct
+                )
+                if self.direct:
+                    self._open_lane(handle, address)
                 return await observe(case, module.call, handle)
             async with otp.AsyncClient(socket_in(self._near.run_dir, "mailroom.sock")) as client:
                 handle = client.ref(module.Subject, address, timeout=WAIT_SECONDS)
                 return await observe(case, module.call, handle)
+
+    def _open_lane(self, handle: Any, address: str | otp.Via) -> None:
+        """The first calls of a direct handle take the mailroom."""
+        for _ in range(3):
+            handle.read_log()
+        route = self._near.client._local.leases._routes.get(address)
+        self.over_lanes += route is not None and route.lane is not None
 
     @contextmanager
     def _imported(self, case: Case) -> Iterator[ModuleType]:

@@ -11,7 +11,7 @@ import pytest
 from otp.client.run_dir import RUNS_DIR
 from otp.worker.decorators import Decorated
 from tests.differential.allowed import RULES, WITHOUT_RULE
-from tests.differential.cases import Case, random_cases
+from tests.differential.cases import Case, for_direct_handle, random_cases
 from tests.differential.compare import Comparer, start_comparer
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/otp/actors.md"
@@ -42,6 +42,16 @@ def test_each_rule_applies_to_one_of_the_fixed_cases() -> None:
 def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer) -> None:
     finding = next(comparer.findings(CASES), None)
     assert finding is None, str(finding)
+
+
+@pytest.mark.long
+def test_random_classes_behave_the_same_over_a_lane(
+    comparer: Comparer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(comparer, "direct", True)
+    finding = next(comparer.findings(map(for_direct_handle, CASES[:40])), None)
+    assert finding is None, str(finding)
+    assert comparer.over_lanes
 
 
 @pytest.mark.long
