@@ -39,8 +39,14 @@ def test_each_rule_applies_to_one_of_the_fixed_cases() -> None:
 
 
 @pytest.mark.long
-def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer) -> None:
-    finding = next(comparer.findings(CASES), None)
+def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer, call_path: str) -> None:
+    """The second run leaves out the actors that take the long path in the first one."""
+    cases = [
+        case
+        for case in CASES
+        if call_path == "short" or not (case.is_async or case.route in ("key", "durable"))
+    ]
+    finding = next(comparer.findings(cases), None)
     assert finding is None, str(finding)
 
 
