@@ -11,6 +11,7 @@ import os
 import platform
 import shutil
 import signal
+import subprocess
 import sys
 import time
 import traceback
@@ -25,7 +26,8 @@ from tests.server.image import CannotRun, debian, run
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "ballot-otp", "kubernetes")
 IMAGE = CACHE / "image"
-GUEST = "guest"
+GUEST, RECOVERY = "guest", "recovery"
+RECOVERY_TEST = "tests/otp/durable/cluster/test_kubernetes_recovery.py"
 INTERRUPTED = 128 + signal.SIGINT
 CONDA_PACKAGES = ("kubernetes-server=1.34", "kubernetes-client=1.34", "coredns", "etcd")
 CONDA_PROGRAMS = (
@@ -43,7 +45,7 @@ GUEST_PACKAGES = {
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.kubernetes", description=__doc__)
-    names = [*STEPS, GUEST]
+    names = [*STEPS, RECOVERY, GUEST]
     about = f"run only these: {', '.join(names)}"
     parser.add_argument("steps", nargs="*", metavar="STEP", default=names, help=about)
     about = "how many pods of the shop run under the real kubelet (default: 1)"
@@ -116,8 +118,11 @@ def _run(arguments: argparse.Namespace) -> int:
     print(f"{version}; the logs are in {CACHE}/standin and {CACHE}/guest", flush=True)
     has_passed = True
     try:
-        if steps := [name for name in arguments.steps if name != GUEST]:
+        if steps := [name for name in arguments.steps if name in STEPS]:
             has_passed = _under_standin(steps, arguments.seed)
+        if RECOVERY in arguments.steps:  # other runs skip it, for lack of kubectl
+            with _timed(RECOVERY):
+                subprocess.run([sys.executable, "-m", "pytest", "-q", RECOVERY_TEST], check=True)
         if GUEST in arguments.steps:
             folder, pods = _fresh("guest"), arguments.guest_pods
             real_kubelet.play(folder, root=IMAGE, cache=CACHE, pods=pods, timed=_timed)
