@@ -87,6 +87,27 @@ def test_a_call_works_after_an_interrupt_at_any_line(client: otp.Client) -> None
         assert at > 20
 
 
+def test_a_timeout_error_of_a_handler_repeats_no_call(client: otp.Client) -> None:
+    """It is an OSError, like a failed write, after which a call is sent again."""
+    client.call("0", Ask())
+    writes = []
+
+    def after_write(frame: FrameType, event: str, function: Any) -> None:
+        if event == "c_return" and function.__name__ == "send":
+            sys.setprofile(None)
+            writes.append(frame.f_code.co_name)
+            raise TimeoutError("the alarm")
+
+    sys.setprofile(after_write)
+    try:
+        with pytest.raises(TimeoutError, match="the alarm"):
+            client.call("1", Ask())
+    finally:
+        sys.setprofile(None)
+    assert writes == ["send_now"]
+    assert client.call("2", Ask()) == 2
+
+
 def test_a_handler_can_call_itself(client: otp.Client) -> None:
     """While the program waits for a reply, a handler gets the reply to its own call."""
     replies = []
