@@ -103,7 +103,7 @@ class _ThreadLane:
                 raise _explained(error) from None
             if len(frames) == 1 and type(frames[0]) is bytes:
                 answer = decode_envelope(frames[0])
-                if answer.kind == REPLY:
+                if answer.kind == REPLY and answer.ref == ref:
                     self._open_ref = 0
                     return answer
             channel._arrived = frames[::-1]
@@ -116,10 +116,12 @@ class _ThreadLane:
             raise _explained(error) from None
         if frame is None:
             return None
-        self._open_ref = 0
         answer = decode_frame(frame)
         if answer.kind == DIRECT:
             raise NotBegun
+        if answer.ref != self._open_ref:
+            return self.wait(until)
+        self._open_ref = 0
         return answer
 
     def close(self) -> None:
