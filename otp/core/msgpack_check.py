@@ -11,7 +11,7 @@ import datetime
 import numbers
 import sys
 import typing
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import Any
 
 import msgspec
@@ -81,8 +81,8 @@ def short_fields(fields: Iterable[tuple[str, Any]]) -> bytes:
 
 
 def _as_key(value: Any) -> msgspec.Raw | None:
-    cls = type(value)
-    if cls.__module__ == "builtins" and hasattr(cls, "__len__") and len(value) > KEY_BYTES_MAX:
+    is_built_in = type(value).__module__ == "builtins"
+    if is_built_in and isinstance(value, Sized) and len(value) > KEY_BYTES_MAX:
         return None
     data = encoded(value)
     if data is None and isinstance(value, numbers.Integral | str):  # such as those of numpy

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import copyreg
+import enum
 import multiprocessing
 import pickle
 from multiprocessing.context import get_spawning_popen
 
+import msgspec
 import pytest
 
 import otp
@@ -81,3 +83,10 @@ def test_a_small_value_has_the_same_bytes_both_ways(monkeypatch, value, more):
 )
 def test_long_values_and_other_objects_are_not_small(value):
     assert not msgpack_check.is_small([value])
+
+
+def test_a_member_of_an_enum_from_exec_can_be_a_key():
+    """Its class claims to be built in, and has a length, but the member has none."""
+    color = enum.Enum("Color", {"RED": 1}, module="builtins")
+    keys = msgpack_check.short_fields([("color", color.RED)])
+    assert msgspec.msgpack.decode(keys) == {"color": 1}
