@@ -234,6 +234,11 @@ def test_the_queue_of_unsent_messages_is_bounded(
     assert not world.process.calls.by_ref
 
 
+def test_the_wait_for_a_call_ends_at_once_if_its_time_has_passed(world: World) -> None:
+    """`poll` takes a negative time for no limit, and refuses one as far back as this."""
+    assert world.process.wait_for_call(began=1e9, until=0.0) is None
+
+
 def test_a_full_write_buffer_is_written_before_the_handler_returns(world: World) -> None:
     got: list[bytes] = []
 
