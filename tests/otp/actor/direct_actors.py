@@ -78,6 +78,19 @@ class Relay(otp.Actor):
         return function(self.otp.ref(Book, to, direct=True, timeout=timeout), *args)
 
 
+class Partner(Book):
+    """Calls another partner directly, which also calls it."""
+
+    def meet(self, to):
+        self.other = over_lane(self.otp.ref(Book, to, direct=True, timeout=60))
+
+    def route_to_other(self):
+        return self.other.route()
+
+    def ask(self, to):
+        return self.otp.ref(Book, to, timeout=60).pid()
+
+
 def routes(book):
     return {book.route() for _ in range(10)}
 

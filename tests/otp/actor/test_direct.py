@@ -21,6 +21,7 @@ from tests.otp.actor.direct_actors import (
     Counted,
     Head,
     Middle,
+    Partner,
     Relay,
     Tail,
     over_lane,
@@ -286,6 +287,16 @@ def test_a_worker_is_stuck_only_if_its_direct_caller_has_given_up(
     eventually(lambda: warned() == {"root/stuck"}, within=SECONDS_MAX)
     gate.open()
     eventually(lambda: not warned(), within=SECONDS_MAX)
+
+
+@pytest.mark.long
+def test_a_direct_call_stays_behind_a_reply_to_the_same_actor(on_shared_node):
+    node = on_shared_node(tree(otp.ChildSpec("a", Partner), otp.ChildSpec("b", Partner)))
+    a, b = plain(node, "a", Partner), plain(node, "b", Partner)
+    a.meet("b")
+    eventually(lambda: a.route_to_other() == "lane", within=SECONDS_MAX)  # we get replies, too
+    b.ask("a")
+    assert a.route_to_other() == "mailroom"
 
 
 def test_an_asyncio_handle_refuses_direct():
