@@ -59,6 +59,11 @@ class Book(otp.Actor):
     def block(self, gate):
         return gate.wait()
 
+    def block_if_on_a_lane(self, gate):
+        if on_a_lane := self.route() == "lane":
+            gate.wait()
+        return on_a_lane
+
     def end(self, gate, how):
         gate.report()
         if how == "kill":
@@ -117,6 +122,11 @@ def end(book, gate, how):
 
 def block(book, gate):
     return over_lane(book).block(gate)
+
+
+def block_on_a_lane(book, gate):
+    """On a busy machine, the call after `over_lane` may take the mailroom again."""
+    eventually(lambda: book.block_if_on_a_lane(gate), within=60)
 
 
 def pid_after(book, gate):

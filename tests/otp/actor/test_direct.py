@@ -241,6 +241,17 @@ def test_closing_a_client_ends_its_direct_call(node, gate, threads):
 
 
 @pytest.mark.long
+def test_a_call_on_a_lane_survives_a_crash_of_the_mailroom(otp_start, gate, threads):
+    node = otp_start(tree(otp.ChildSpec("book", Book)))
+    answer = threads.submit(does.block_on_a_lane, direct(node), gate)
+    gate.arrived()
+    restart_mailroom(node)
+    gate.open()
+    answer.result(SECONDS_MAX)
+    assert len(gate.arrived()) == 1
+
+
+@pytest.mark.long
 def test_callers_beyond_the_limit_of_lanes_take_the_mailroom(node):
     pid = plain(node).pid()
     files = open_files(pid)
