@@ -31,6 +31,7 @@ BENCHMARKS: Final = (
         "durable",
         "singletons",
         "alerts",
+        "cost",
     ),
 )
 OPTIONS: Final = {"durable": ("--skip", "kills")}  # `recovery` has measured these

@@ -17,15 +17,18 @@ import pytest
 
 from benchmarks import __main__ as everything
 from benchmarks import report
+from benchmarks.cost import __main__ as cost
+from benchmarks.cost.table import CAPS, LINES, MANAGERS, OURS, RELEASED, Cost
+from benchmarks.cost.table import rows as cost_rows
 from benchmarks.durable import __main__ as durable
 from benchmarks.manual import __main__ as manual
 from benchmarks.manual import pages
-from benchmarks.manual.steps import STEPS
+from benchmarks.manual.steps import SEPARATE, STEPS
 from benchmarks.peers import comparison
 from benchmarks.recovery import __main__ as recovery
 from benchmarks.recovery import cuts, table
 from benchmarks.report import Row
-from benchmarks.support import etcd_client
+from benchmarks.support import etcd_client, versions
 from tests import etcd
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -158,6 +161,9 @@ def saved_run(tmp_path, monkeypatch) -> Path:
     figures |= {name: dict.fromkeys(systems, 1.5) for name in comparison.LINES}
     for name in ("restarts", "broken", "circus", "supervisord"):
         figures[name] = {"slowest_ms": 1_500}
+    figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
+    figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
+    figures["mailroom_seconds"] = dict.fromkeys(CAPS, 1.5)
     figures |= {"mode": "quick", "processor": "Z80", "busy_percent": 1}
     rows = [Row(question, "ms", 1_500, 1_500) for question in QUESTIONS]
     lines = [report.line(step.split(":")[0], {"step": step} | figures, rows) for step in STEPS]
@@ -168,11 +174,11 @@ def saved_run(tmp_path, monkeypatch) -> Path:
 
 
 @pytest.mark.usefixtures("saved_run")
-def test_a_run_renews_every_table_and_names_its_machine_once() -> None:
+def test_a_run_renews_every_table_and_names_its_machine() -> None:
     before = pages.read()
     manual.main()
     assert not pages.read().items() & before.items()
-    assert "".join(pages.read().values()).count("Z80") == 1
+    assert "".join(pages.read().values()).count("Z80") == 1 + len(SEPARATE)
     assert {ms for row in pages.recovery_times().values() for ms in row.values()} == {1_500}
     assert "1,500 ms, Ray" in pages.PICTURE.read_text()
 
@@ -193,6 +199,14 @@ def test_an_incomplete_or_mixed_run_renews_no_table(saved_run, lost, count, erro
     with pytest.raises(SystemExit, match=error):
         manual.main()
     assert pages.read() == before
+
+
+def test_a_separate_step_renews_only_its_own_tables(saved_run, monkeypatch) -> None:
+    before = pages.read()
+    saved_run.write_text(saved_run.read_text().splitlines()[[*STEPS].index("cost")])
+    monkeypatch.setattr(sys, "argv", [*sys.argv, "--alone", "cost"])
+    manual.main()
+    assert {name for name, _ in pages.read().items() - before.items()} == {"cost", "mailroom"}
 
 
 def test_a_failed_step_does_not_fall_back_on_its_earlier_result(saved_run, monkeypatch) -> None:
@@ -233,6 +247,22 @@ def test_nothing_is_cut_off_without_namespaces(monkeypatch) -> None:
     monkeypatch.setattr(cuts, "reason_to_skip", lambda: "no permission")
     assert cuts.measure(1) == {}
     assert said().notes == ["Nothing was cut off: no permission."]
+
+
+def test_a_cost_compares_turn_by_turn_and_its_target_refers_to_the_release() -> None:
+    found = cost.summary({OURS: [3, 6, 30], MANAGERS: [1, 3, 10], RELEASED: [4, 12, 40]})
+    assert found == Cost(6, to_managers=3, to_released=0.75)
+    rows = cost_rows({"call": found, "small_dict": found}, {"call": 50e-6})
+    assert [row.ok for row in rows] == [None, False, None, True, None]
+    assert rows[-1].figure == pytest.approx(20_000)
+
+
+def test_without_the_released_commit_a_cost_has_no_target(monkeypatch) -> None:
+    monkeypatch.setattr(versions.compileall, "compile_dir", lambda *_, **__: None)
+    with versions.packages("0" * 40) as found:
+        assert found == {"today": ROOT}
+    (row,) = cost_rows({"call": cost.summary({OURS: [3], MANAGERS: [1]})}, {})
+    assert (row.figure / row.floor, row.ok) == (3, None)
 
 
 NOISY = """

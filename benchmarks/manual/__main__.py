@@ -21,8 +21,8 @@ import psutil
 
 from benchmarks.__main__ import BENCHMARK_S_MAX, BENCHMARK_S_MAX_QUICK, saved_lines
 from benchmarks.manual import pages, picture
-from benchmarks.manual.steps import STEPS, Run
-from benchmarks.manual.tables import tables
+from benchmarks.manual.steps import SEPARATE, STEPS, Run
+from benchmarks.manual.tables import separate_tables, tables
 from benchmarks.report import last_lines
 
 LOAD_S: Final = 0.5
@@ -84,17 +84,31 @@ def main() -> None:
         metavar="STEP",
         help=f"measure these, and take the others from the file: {', '.join(STEPS)}",
     )
+    parser.add_argument(
+        "--alone",
+        nargs="+",
+        choices=SEPARATE,
+        metavar="STEP",
+        help=f"renew only the tables of these, and keep all others: {', '.join(SEPARATE)}",
+    )
     options = parser.parse_args()
-    if not options.saved and not options.peers_python.exists():
+    steps = options.only or options.alone or STEPS
+    needs_peers = not options.saved and any(step.startswith("peers") for step in steps)
+    if needs_peers and not options.peers_python.exists():
         sys.exit(f"{options.peers_python} does not exist; benchmarks/README.md shows the setup")
     try:
         if not options.saved:
-            with options.file.open("ab" if options.only else "wb") as file:
-                for step in options.only or STEPS:
+            with options.file.open("ab" if options.only or options.alone else "wb") as file:
+                for step in steps:
                     line = measure(step, quick=options.quick, peers_python=options.peers_python)
                     file.write(line + b"\n")
                     file.flush()
-        pages.write(tables(Run(saved_lines(options.file))))
+        lines = saved_lines(options.file)
+        if options.alone:
+            kept = {name: text.strip() for name, text in pages.read().items()}
+            pages.write(kept | separate_tables(Run(lines, options.alone)))
+        else:
+            pages.write(tables(Run(lines)))
         pages.PICTURE.write_text(picture.draw_recovery(pages.recovery_times()), encoding="utf-8")
     except (OSError, ValueError, msgspec.DecodeError) as error:
         sys.exit(f"cannot write the pages: {error}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, Final, Literal
 
 import msgspec
@@ -15,10 +15,12 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "restart:programs": "either",
     "spawn_many": "full",
     "call:calls": "full",
+    "cost": "either",
     "tasks": "either",
     "peers:calls": "full",
     "peers:arrays": "full",
     "peers:starts": "full",
+    "peers:application": "full",
     "peers:many": "full",
     "peers:durable": "full",
     "durable:etcd": "either",
@@ -38,20 +40,27 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "count:pyrcv": "either",
 }
 """Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
+SEPARATE: Final = ("cost", "peers:application")
+"""The tables of these steps name their own machine and load, so they can be renewed alone."""
 
 
 class Run:
     """The latest JSON line of each step. Whatever is missing raises ValueError."""
 
-    def __init__(self, lines: Iterable[bytes]) -> None:
+    def __init__(self, lines: Iterable[bytes], steps: Collection[str] = STEPS) -> None:
         latest = {output.get("step"): output for output in map(msgspec.json.decode, lines)}
-        if missing := [step for step in STEPS if step not in latest or latest[step]["missing"]]:
+        if missing := [step for step in steps if step not in latest or latest[step]["missing"]]:
             raise ValueError(f"steps are missing; measure them with `--only {' '.join(missing)}`")
-        self.outputs: dict[str, dict[str, Any]] = {step: latest[step] for step in STEPS}
+        self.outputs: dict[str, dict[str, Any]] = {step: latest[step] for step in steps}
+
+    @property
+    def common(self) -> list[dict[str, Any]]:
+        """The outputs that must come from one machine."""
+        return [output for step, output in self.outputs.items() if step not in SEPARATE]
 
     def figures(self, *benchmarks: str) -> dict[str, Any]:
         """All figures of these benchmarks, by name."""
-        outputs = [output for output in self.outputs.values() if output["benchmark"] in benchmarks]
+        outputs = [output for output in self.common if output["benchmark"] in benchmarks]
         return {name: value for output in outputs for name, value in output.items()}
 
     def figure(self, step: str, name: str) -> Any:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 import msgspec
 
-from benchmarks.manual.steps import STEPS, Run
+from benchmarks.cost.table import Cost, cost_table, mailroom_table
+from benchmarks.manual.steps import SEPARATE, STEPS, Run
 from benchmarks.peers import comparison
 from benchmarks.recovery import table as recovery
 from benchmarks.report import Machine, Row, markdown, number, table
@@ -83,7 +84,8 @@ def tables(run: Run) -> dict[str, str]:
     times = run.figures(*recovery.SOURCES)
     if missing := recovery.missing_figures(times):
         raise ValueError(f"`restart` and `recovery` have not measured {', '.join(missing)}")
-    targets = table(row for step in STEPS for row in run.rows(step) if row.target)
+    steps = [step for step in STEPS if step not in SEPARATE]
+    targets = table(row for step in steps for row in run.rows(step) if row.target)
     blocks = {
         "machine": _conditions(run),
         "restarts": recovery.recovery_table(times, recovery.RESTARTS, ours="otp"),
@@ -96,6 +98,19 @@ def tables(run: Run) -> dict[str, str]:
         blocks[name] = comparison.side_by_side(run.figures("peers"), lines)
     for name, (headings, rows) in ROW_TABLES.items():
         blocks[name] = _table(headings, [run.row(*row) for row in rows])
+    return blocks | separate_tables(run)
+
+
+def separate_tables(run: Run) -> dict[str, str]:
+    """The blocks of those SEPARATE steps that the run has."""
+    blocks = {}
+    if output := run.outputs.get(step := "peers:application"):
+        times = comparison.application_table(run.figure(step, "application_time"))
+        blocks["application"] = f"{times}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get(step := "cost"):
+        costs = cost_table(msgspec.convert(run.figure(step, "costs"), dict[str, Cost]))
+        blocks["cost"] = f"{costs}\n\n{_conditions_of(output)}"
+        blocks["mailroom"] = mailroom_table(run.figure(step, "mailroom_seconds"))
     return blocks
 
 
@@ -136,8 +151,34 @@ def _deploys(run: Run) -> str:
     return markdown(cells)
 
 
+def _conditions_of(output: Mapping[str, Any]) -> str:
+    machine, busy = msgspec.convert(output["machine"], Machine), output["busy_percent"]
+    text = (
+        f"Measured separately: {output['processor']}, {machine.setup}. Other programs used "
+        f"{busy:.0f}% of the CPU at the start, and the load average was {machine.load_1min:.1f} "
+        "at the end."
+    )
+    if versions := _versions(output):
+        text += f" Versions: {versions}."
+    return _paragraph(text, busy)
+
+
+def _versions(figures: Mapping[str, object]) -> str:
+    return ", ".join(
+        f"{name.removeprefix('version_of_')} {version}"
+        for name, version in figures.items()
+        if name.startswith("version_of_")
+    )
+
+
+def _paragraph(text: str, busy_percent: float) -> str:
+    if busy_percent > QUIET_PERCENT_MAX:
+        text += " **The machine was busy,** so times are longer than usual."
+    return textwrap.fill(text, TEXT_COLUMNS, break_on_hyphens=False)
+
+
 def _conditions(run: Run) -> str:
-    outputs = run.outputs.values()
+    outputs = run.common
     setups = {
         (output["processor"], msgspec.convert(output["machine"], Machine).setup, output["mode"])
         for output in outputs
@@ -150,15 +191,8 @@ def _conditions(run: Run) -> str:
     peers = run.figures("peers")
     loads = [output["busy_percent"] for output in outputs]
     busy = max(loads + [load for name, load in peers.items() if name.startswith("busy_percent_")])
-    versions = ", ".join(
-        f"{name.removeprefix('version_of_')} {version}"
-        for name, version in peers.items()
-        if name.startswith("version_of_")
-    )
     text = (
         f"Measured in {mode} mode on one machine: {processor}, {machine}. Between the steps, other "
-        f"programs used up to {busy:.0f}% of the CPU. Versions: {versions}."
+        f"programs used up to {busy:.0f}% of the CPU. Versions: {_versions(peers)}."
     )
-    if busy > QUIET_PERCENT_MAX:
-        text += " **The machine was busy,** so times are longer than usual."
-    return textwrap.fill(text, TEXT_COLUMNS, break_on_hyphens=False)
+    return _paragraph(text, busy)

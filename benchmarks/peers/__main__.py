@@ -8,6 +8,7 @@ With --quick or --once, no peer runs.
 from __future__ import annotations
 
 import shutil
+import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -15,12 +16,20 @@ from contextlib import ExitStack, contextmanager
 from importlib import metadata
 from pathlib import Path
 from statistics import median
-from typing import Final
+from typing import Any, Final
 
 import psutil
 
 from benchmarks.durable.single import on_disk
-from benchmarks.peers.comparison import ACTOR_SYSTEMS, DURABLE_SYSTEMS, OURS, Contender, rows
+from benchmarks.peers.comparison import (
+    ACTOR_SYSTEMS,
+    APPLICATIONS,
+    DURABLE_SYSTEMS,
+    OURS,
+    Contender,
+    application_rows,
+    rows,
+)
 from benchmarks.peers.isolation import NotIsolated
 from benchmarks.peers.meters import Sample
 from benchmarks.peers.sandbox import Sandbox, sandbox
@@ -31,6 +40,8 @@ TURNS: Final = 5
 STARTS: Final = 3
 COLD_CALLS: Final = 3
 LOAD_S: Final = 0.5
+APPLICATION_PACKAGES: Final = ("scikit-learn", "psycopg")
+APPLICATION_PROGRAMS: Final = ("initdb", "pg_ctl")
 
 Running = Mapping[str, Sandbox]
 
@@ -45,7 +56,7 @@ class Part:
         self._facts: dict[str, object] = {f"busy_percent_before_{name}": psutil.cpu_percent(LOAD_S)}
         if quick:
             note("With --quick or --once, no peer runs.")
-            systems = {OURS: systems[OURS]}
+            systems = {system: one for system, one in systems.items() if system.startswith(OURS)}
         for system, (module, package, program) in systems.items():
             # Not by an import: outside a sandbox, no code of a peer may run.
             if package and not [*metadata.distributions(name=package)]:
@@ -116,6 +127,26 @@ def measure_starts(quick: bool) -> Results:
     return part.results()
 
 
+def measure_application(quick: bool) -> Results:
+    """As in `measure_starts`, each kill is the first in a new program."""
+    missing = [name for name in APPLICATION_PACKAGES if not [*metadata.distributions(name=name)]]
+    missing += [f"PostgreSQL's {name}" for name in APPLICATION_PROGRAMS if not shutil.which(name)]
+    for name in missing:
+        not_installed(name)
+    if missing:
+        return {}, []
+    part = Part("application", APPLICATIONS, quick)
+    for _ in range(repeats(STARTS)):
+        for system, module in part.modules.items():
+            with on_disk() as folder, sandbox(module, folder) as box:
+                part.add("application", system, box.measure("kill"))
+    figures: dict[str, Any] = {**part.results()[0]}
+    figures |= {f"version_of_{name}": metadata.version(name) for name in APPLICATION_PACKAGES}
+    printed = subprocess.check_output(["pg_ctl", "--version"], text=True)
+    figures["version_of_PostgreSQL"] = printed.split()[2]
+    return figures, application_rows(figures["application_time"])
+
+
 def measure_many(quick: bool) -> Results:
     """Only once, because it takes the peers so long."""
     part = Part("many", ACTOR_SYSTEMS, quick)
@@ -146,6 +177,7 @@ PARTS: Final = {
     "calls": measure_calls,
     "arrays": measure_arrays,
     "starts": measure_starts,
+    "application": measure_application,
     "many": measure_many,
     "durable": measure_durable,
 }

@@ -17,7 +17,10 @@ Figures = Mapping[str, Any]
 
 
 class Contender(NamedTuple):
-    """A module of `systems`, with the package and the program that it needs."""
+    """A module of `systems`, with the package and the program that it needs.
+
+    `module:Name` selects another class than `System`.
+    """
 
     module: str
     package: str = ""
@@ -46,6 +49,13 @@ DURABLE_SYSTEMS: Final = {
     "redis-py": Contender("redis_accounts", "redis", "redis-server"),
     "SQLite": Contender("sqlite_accounts"),
 }
+APPLICATIONS: Final = {
+    "otp, shared": Contender("otp_application:Shared"),
+    "otp, imported in each worker": Contender("otp_application:Imported"),
+    "otp, `fork: false`": Contender("otp_application:NotForked"),
+    "Ray": Contender("ray_application", "ray"),
+}
+APPLICATION_TITLE: Final = "an actor with scikit-learn and PostgreSQL"
 ACTOR_LINES: Final = {
     "call_time": Line("a call", "µs", {"Ray": 0.3, "xoscar": 0.7}),
     "calls_time": Line(f"a call, with {INFLIGHT} in flight", "µs"),
@@ -105,6 +115,20 @@ def side_by_side(figures: Figures, names: Sequence[str]) -> str:
             raise ValueError(f"`peers` has not measured {name} of {', '.join(sorted(missing))}")
         cells.append([line.title, *(_cell(figures[name], system, line.unit) for system in systems)])
     return markdown(cells)
+
+
+def application_rows(seconds: Mapping[str, float]) -> list[Row]:
+    """One row for each way to start our actor, with Ray as the floor."""
+    ms = {system: value * 1e3 for system, value in seconds.items()}
+    floor = ms.pop("Ray", None)
+    against = "; floor: Ray" if floor else ""
+    return [Row(f"restart {APPLICATION_TITLE}: {one}{against}", "ms", ms[one], floor) for one in ms]
+
+
+def application_table(seconds: Mapping[str, float]) -> str:
+    """The restart times of all APPLICATIONS, with the best in bold."""
+    cells = [(system, _cell(seconds, system, "ms")) for system in APPLICATIONS]
+    return markdown([(APPLICATION_TITLE, LINES["kill_time"].title), *cells])
 
 
 def _cell(values: Mapping[str, float], system: str, unit: str) -> str:

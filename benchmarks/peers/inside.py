@@ -22,7 +22,8 @@ def serve(module: str) -> None:
         require_no_attempts()
         print(json.dumps(sample), file=replies, flush=True)
 
-    system = import_module(f"benchmarks.peers.systems.{module}").System()
+    module, _, name = module.partition(":")
+    system = getattr(import_module(f"benchmarks.peers.systems.{module}"), name or "System")()
     system.first_answer()
     reply({"time": (time.time_ns() - int(os.environ["STARTED_NS"])) / 1e9})
     for workload in sys.stdin:

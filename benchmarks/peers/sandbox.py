@@ -33,6 +33,7 @@ ENTER: Final = (
     "unshare",
     "--net",
     "--pid",
+    "--ipc",  # a killed PostgreSQL leaves shared memory behind
     "--mount-proc",
     "--kill-child",
     "sh",

@@ -5,18 +5,15 @@ Two floors are the last commit without releases, so they need the history of git
 
 from __future__ import annotations
 
-import compileall
 import contextlib
 import os
 import resource
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib.util import find_spec
-from pathlib import Path
 from time import perf_counter, sleep
 from typing import Final
 
@@ -38,6 +35,7 @@ from benchmarks.report import (
     spreads_ms,
 )
 from benchmarks.support.cpu import seconds_with_children
+from benchmarks.support.versions import packages
 from tests.ports import ports_in_a_row
 
 WITHOUT_RELEASES: Final = "b1a71326c998bac0809466510cb3a612378b5264"
@@ -153,26 +151,9 @@ def memory(_quick: bool) -> Results:
     return {"before_mib": before, "added_mib": added}, [row]
 
 
-@contextlib.contextmanager
-def packages() -> Iterator[dict[str, Path]]:
-    """Yields the folder of today's `otp`, and if possible of the earlier one, both compiled."""
-    with tempfile.TemporaryDirectory(prefix="bench") as folder:
-        found = {"today": ROOT}
-        try:
-            archive = subprocess.check_output(["git", "archive", WITHOUT_RELEASES, "otp"], cwd=ROOT)
-            subprocess.run(["tar", "-xC", folder], input=archive, check=True)
-            found["earlier"] = Path(folder)
-        except (OSError, subprocess.CalledProcessError):
-            note(
-                f"Skipped: two floors need the commit {WITHOUT_RELEASES[:8]} in the history of git."
-            )
-        for package in found.values():
-            compileall.compile_dir(package / "otp", quiet=2)
-        yield found
-
-
 def against_earlier(question: str, ms: dict[str, float]) -> Row:
     if "earlier" not in ms:
+        note(f"Skipped: two floors need the commit {WITHOUT_RELEASES[:8]} in the history of git.")
         return Row(question, "ms", ms["today"])
     question += "; floor: otp without releases"
     return at_most_times(question, "ms", ms["today"], ms["earlier"], TARGET_UNUSED_RATIO)
@@ -181,7 +162,7 @@ def against_earlier(question: str, ms: dict[str, float]) -> Row:
 def restart(quick: bool) -> Results:
     """The CPU time of all processes of a node for one crash. The nodes take turns."""
     kills = KILLS * (repeats(ROUNDS_QUICK) if quick else ROUNDS)
-    with packages() as found, contextlib.ExitStack() as stack:
+    with packages(WITHOUT_RELEASES) as found, contextlib.ExitStack() as stack:
         shops = {
             name: stack.enter_context(running(ACTOR, package=package))
             for name, package in {**found, "deployed": ROOT}.items()
@@ -209,7 +190,7 @@ def restart(quick: bool) -> Results:
 def start(quick: bool) -> Results:
     """The CPU time of a script that starts and stops a node, with all its processes."""
     times: dict[str, list[float]] = {}
-    with packages() as found:
+    with packages(WITHOUT_RELEASES) as found:
         for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS):
             for name, package in found.items():
                 env = {**os.environ, "PYTHONPATH": str(package)}

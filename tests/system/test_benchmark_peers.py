@@ -63,6 +63,13 @@ def test_no_peer_is_part_of_a_quick_run_or_of_make_bench(monkeypatch) -> None:
     assert "peers" not in everything.BENCHMARKS
 
 
+def test_the_application_names_a_missing_database(monkeypatch) -> None:
+    monkeypatch.setattr(report, "_missing", [])
+    monkeypatch.setenv("PATH", "")
+    assert peers.measure_application(quick=False) == ({}, [])
+    assert "PostgreSQL's initdb" in report.line("peers", {})
+
+
 def test_each_peer_has_its_own_guard_and_lost_rows_are_shown() -> None:
     times = {"otp": 1.0, "Ray": 2.0, "xoscar": 2.0, "multiprocessing.managers": 0.5}
     assert [row.ok for row in comparison.rows({"call_time": times})] == [False, True, None]

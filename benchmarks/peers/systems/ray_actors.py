@@ -12,19 +12,23 @@ from benchmarks.peers.workloads import ACTORS, Actors, Counter
 OBJECT_STORE_BYTES: Final = 2**30
 
 
+def start_ray() -> None:
+    ray.init(
+        address="local",
+        _node_ip_address="127.0.0.1",
+        include_dashboard=False,
+        object_store_memory=OBJECT_STORE_BYTES,
+        # Detecting accelerators can ask a metadata address.
+        num_gpus=0,
+        resources={"TPU": 0},
+    )
+
+
 class System(Actors):
     while_down = (ray.exceptions.RayActorError,)
 
     def __init__(self) -> None:
-        ray.init(
-            address="local",
-            _node_ip_address="127.0.0.1",
-            include_dashboard=False,
-            object_store_memory=OBJECT_STORE_BYTES,
-            # Detecting accelerators can ask a metadata address.
-            num_gpus=0,
-            resources={"TPU": 0},
-        )
+        start_ray()
         self._class = ray.remote(num_cpus=0, max_restarts=-1)(Counter)
         self._counter = self._class.remote()
 

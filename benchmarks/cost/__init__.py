@@ -1,0 +1,1 @@
+"""What calls and workers cost, against multiprocessing.managers and the released version."""
