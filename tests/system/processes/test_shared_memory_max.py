@@ -64,6 +64,9 @@ def test_a_leaking_pool_is_replaced_one_worker_at_a_time(otp_start, model):
         reports = node.control.ask(RecentReports(100, False))
         return [report for report in reports if report.path.startswith("r/m/")][3:]
 
-    eventually(lambda: sum(isinstance(each, otp.ChildStarted) for each in replacements()) == 3)
+    # On a busy machine, measurements take long, and the node pauses 20 times as long between them.
+    eventually(
+        lambda: sum(isinstance(each, otp.ChildStarted) for each in replacements()) == 3, within=90
+    )
     kinds = [type(each) for each in replacements() if not isinstance(each, otp.RestartDelayed)]
     assert kinds == [otp.ChildExited, otp.ChildStarted] * 3
