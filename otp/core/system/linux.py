@@ -78,7 +78,7 @@ def unread_bytes(fd: int) -> int:
 
 
 class _Mapping:
-    """A memory mapping that is released when its last view is gone."""
+    """A private mapping of a file, which is released when its last view is gone."""
 
     def __init__(self, fd: int, size: int) -> None:
         self._unmap = libc.munmap  # the module may be gone when the interpreter exits
@@ -95,13 +95,30 @@ class _Mapping:
             self._unmap(self.address, self._size)
 
 
-def map_privately(fd: int, size: int) -> memoryview:
+def _map_aligned(fd: int, size: int, offset: int = 0) -> tuple[_Mapping, int]:
+    """Maps a part of a file where a huge page begins. Returns the owner and the address."""
+    room: Any = _Mapping(fd, size + _HUGE_PAGE_BYTES)  # it contains an aligned address
+    start = room.address.value + -room.address.value % _HUGE_PAGE_BYTES
+    place = ctypes.c_void_p(start), ctypes.c_size_t(size)
+    flags = _MAP_PRIVATE | _MAP_FIXED
+    if libc.mmap(*place, _PROT_READ_WRITE, flags, fd, ctypes.c_long(offset)) == -1:
+        raise call_error("mmap", ctypes.get_errno())
+    return room, start
+
+
+def map_privately(fd: int, size: int, *, aligned: bool = False) -> memoryview:
     """Maps a file with copy-on-write. Raises OSError.
 
-    The module `mmap` would keep a descriptor open for as long as the memory is in use.
+    With `aligned`, one fault maps a whole huge page; otherwise that takes 32. The module `mmap`
+    would keep a descriptor open for as long as the memory is in use.
     """
-    mapping: Any = _Mapping(fd, size)
-    memory: Any = (ctypes.c_ubyte * size).from_address(mapping.address.value)
+    mapping: Any
+    if aligned:
+        mapping, start = _map_aligned(fd, size)
+    else:
+        mapping = _Mapping(fd, size)
+        start = mapping.address.value
+    memory: Any = (ctypes.c_ubyte * size).from_address(start)
     memory.mapping = mapping
     return memoryview(memory).cast("B")
 
@@ -120,13 +137,10 @@ def use_huge_pages(fd: int, size: int, offset: int = 0) -> None:
     """Moves a memory file to huge pages, if the kernel can. It is then far cheaper to map."""
     if size < _HUGE_PAGE_BYTES:
         return
-    length = ctypes.c_size_t(size - size % _HUGE_PAGE_BYTES)
+    length = size - size % _HUGE_PAGE_BYTES
     with contextlib.suppress(OSError):
-        room: Any = _Mapping(fd, size + _HUGE_PAGE_BYTES)  # it contains an aligned address
-        start = ctypes.c_void_p(room.address.value + -room.address.value % _HUGE_PAGE_BYTES)
-        flags = _MAP_PRIVATE | _MAP_FIXED
-        if libc.mmap(start, length, _PROT_READ_WRITE, flags, fd, ctypes.c_long(offset)) != -1:
-            libc.madvise(start, length, _MADV_COLLAPSE)
+        _room, start = _map_aligned(fd, length, offset)
+        libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), _MADV_COLLAPSE)
 
 
 def return_free_memory() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import socket
@@ -148,3 +149,15 @@ def test_only_a_very_large_file_begins_with_huge_pages(monkeypatch, size, start)
     monkeypatch.setattr(large, "allocate_huge_pages", lambda fd, *part: asked.append(part))
     MemoryFile.write([bytes(5), bytes(size - 5)])
     assert asked == [(start, size)]
+
+
+def test_an_aligned_mapping_is_private_and_whole(monkeypatch):
+    monkeypatch.setattr(large, "MAPPED_BYTES_MIN", 0)
+    monkeypatch.setattr(large, "ALL_HUGE_BYTES_MIN", 0)
+    data = bytes(range(251)) * 9000
+    file = MemoryFile.write([data])
+    view = file.read()
+    assert ctypes.addressof(view.obj) % 2**21 == 0
+    assert bytes(view) == data
+    view[0] = view[-1] = 7
+    assert bytes(file.read()) == data
