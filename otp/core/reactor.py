@@ -17,6 +17,8 @@ from typing import Protocol
 Callback = Callable[[], None]
 WAIT_SECONDS_MAX = 3600.0
 """The longest wait for events; epoll accepts only some days."""
+EVENTS_MAX = 1023
+"""The most events in one round: the default of `epoll.poll`."""
 SWEEP_SLACK = 64
 """Cancelled timers are removed when the heap has doubled, and grown by this many more."""
 if hasattr(select, "epoll"):  # other systems import this module, but run no loop
@@ -168,7 +170,13 @@ class Reactor:
         """Runs one round; see the top of this module."""
         if self._forgotten:
             self._forgotten.clear()
-        ready = self._epoll.poll(self._timeout())
+        timers = self._timers
+        has_timer = timers and timers[0][2].callback is not None and not self._end_of_round
+        if not (has_timer and 0.0 < (seconds := timers[0][0] - self.now()) < WAIT_SECONDS_MAX):
+            seconds = self._timeout()  # the usual round saves this call
+        # Otherwise `poll` allocates room for `EVENTS_MAX` in each round, which is slow.
+        sources = len(self._readers) + len(self._writers)
+        ready = self._epoll.poll(seconds, sources if 0 < sources < EVENTS_MAX else -1)
         self.single_event = len(ready) == 1
         if self._read_order and not self.single_event:
             ready.sort(key=lambda event: self._read_order.get(event[0], 0))

@@ -2,9 +2,10 @@
 
 A call costs mostly by the number of functions that it passes, so the usual one skips all that it
 does not need. A program cannot tell the two paths apart, except by the frames in a traceback.
-One function on each side decides:
+One function in each process decides:
 
 - in the caller, `Invocation.short_body` in `otp.worker.handles`;
+- in the mailroom, `Router.route_short` in `otp.mailroom.router`;
 - in the actor, `ActorLoop._short_path_applies` in `otp.actor.blocking_loop`.
 """
 

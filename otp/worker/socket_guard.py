@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from otp.core.errors import OtpError
 from otp.worker import process_end
 
+A = TypeVar("A")
 R = TypeVar("R")
 
 FORKED = "a process forked by a worker cannot use the worker's connections; use an otp.Client there"
@@ -44,6 +45,21 @@ class SocketGuard:
             try:
                 self._is_busy = True
                 return action(*arguments)
+            finally:
+                try:
+                    while self._deferred:
+                        self._run_deferred()
+                finally:
+                    self._is_busy = False
+
+    def run_one(self, action: Callable[[A], R], argument: A) -> R | None:
+        """Does what `run` does. Passing `*arguments` is a measurable part of a short call."""
+        if process_end.is_forked_again or self._is_busy:
+            return self.run(action, argument)
+        with self._lock:
+            try:
+                self._is_busy = True
+                return action(argument)
             finally:
                 try:
                     while self._deferred:
