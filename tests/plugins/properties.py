@@ -1,6 +1,6 @@
 """The settings of Hypothesis: each run draws the same examples, unless it has `--hypothesis-seed`.
 
-The profile `quick` draws 20 examples for each property, and `thorough` draws 200.
+The profile `quick` draws 20 examples for each property, `medium` 60, and `thorough` 200.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def pytest_collection_finish() -> None:
 @pytest.hookimpl(tryfirst=True)  # before Hypothesis looks for the profile of the command line
 def pytest_configure(config: pytest.Config) -> None:
     is_fixed = config.getoption("--hypothesis-seed") is None
-    for name, examples, steps in (("quick", 20, 20), ("thorough", 200, 40)):
+    for name, examples, steps in (("quick", 20, 20), ("medium", 60, 40), ("thorough", 200, 40)):
         settings.register_profile(
             name,
             max_examples=examples,
