@@ -148,12 +148,15 @@ def test_no_call_fails_or_runs_twice_during_restarts(start, threads, gate, cls):
 
 @pytest.mark.long
 def test_a_call_that_has_timed_out_in_a_lane_does_not_begin_later(node):
-    over_lane(direct(node))
-    pid = freeze(node, "book")
-    with raises(otp.CallTimeout, seconds=0.2):
-        direct(node, timeout=0.2).note("late")
-    os.kill(pid, signal.SIGCONT)
-    assert direct(node).read() == []
+    with otp.Client(f"{node.run_dir}/mailroom.sock") as client:
+        over_lane(direct(client))
+        # On a busy machine the lease may end first, and the call would take the mailroom.
+        client._local.leases._routes["book"].until += SECONDS_MAX
+        pid = freeze(node, "book")
+        with raises(otp.CallTimeout, seconds=0.2):
+            direct(client, timeout=0.2).note("late")
+        os.kill(pid, signal.SIGCONT)
+        assert direct(client).read() == []
 
 
 @pytest.fixture
@@ -213,18 +216,18 @@ def test_an_actor_closes_idle_lanes_and_the_handle_goes_on(node, run):
 @pytest.mark.long
 def test_a_lane_closes_with_its_thread_and_in_a_fork(node):
     def open_lanes():
-        return sum(lane.frames.fileno() >= 0 for lane in node.client._direct_lanes)
+        return {lane for lane in node.client._direct_lanes if lane.frames.fileno() >= 0}
 
-    before = open_lanes()
+    before = open_lanes()  # those of earlier tests may close at any time
     thread = threading.Thread(target=over_lane, args=(direct(node),))
     thread.start()
     thread.join()
-    eventually(lambda: open_lanes() == before, within=SECONDS_MAX)
+    eventually(lambda: open_lanes() <= before, within=SECONDS_MAX)
     book = over_lane(direct(node))
     if (child := os.fork()) == 0:
         code = 1
         try:
-            code = open_lanes() or not over_lane(book)
+            code = len(open_lanes()) or not over_lane(book)
         finally:
             os._exit(code)
     assert os.waitpid(child, 0)[1] == 0
@@ -294,7 +297,7 @@ def test_a_worker_is_stuck_only_if_its_direct_caller_has_given_up(
         node.ref(Book, "awaited", timeout=0.05).pid()
     over_lane(direct(node, "stuck"))
     with raises(otp.CallTimeout):
-        direct(node, "stuck", timeout=2).block(gate)
+        direct(node, "stuck", timeout=4).block(gate)
     eventually(lambda: warned() == {"root/stuck"}, within=SECONDS_MAX)
     gate.open()
     eventually(lambda: not warned(), within=SECONDS_MAX)

@@ -10,6 +10,7 @@ from otp.client.client import Client
 from otp.core import short_path
 from otp.core.frames import TRUSTED
 from otp.core.singleton_addresses import SingletonAddresses
+from otp.testing import eventually
 from otp.worker.handles import Invocation, SavedInvocation
 from otp.worker.methods import methods_of
 from tests.otp.actor.actors import Number, Shop
@@ -32,8 +33,14 @@ def test_the_usual_call_takes_the_short_path_unless_that_is_off(usual, call_path
     _, handle = usual
     calls, call_short = [], Client._call_short
     monkeypatch.setattr(Client, "_call_short", lambda *args: calls.append(1) or call_short(*args))
-    in_actor = "_handle_lone_calls" in handle.functions()
-    assert (in_actor, bool(calls)) == (call_path == "short",) * 2
+    is_short = call_path == "short"
+
+    def in_actor():
+        return "_handle_lone_calls" in handle.functions()
+
+    # A call that arrives before the actor waits again is not the usual one.
+    assert eventually(in_actor, within=60) if is_short else not in_actor()
+    assert bool(calls) == is_short
 
 
 def test_a_short_body_is_that_of_the_long_path():

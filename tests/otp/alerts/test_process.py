@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import psutil
 import pytest
@@ -17,6 +18,7 @@ from tests.otp.programs import environ, otp_command, run_otp
 
 WEB = otp.ChildSpec("web", command=["sleep", "1000"])
 TREE = otp.Supervisor("shop", [WEB], max_restarts=5)
+wait_until = partial(eventually, within=60)  # a restart of the alerts alone takes 5 s
 
 
 class Mailbox:
@@ -33,7 +35,7 @@ class Mailbox:
         return file.read_text().splitlines() if file.exists() else []
 
     def wait_for(self, text):
-        return eventually(lambda: next((one for one in self.all() if text in one), None), within=60)
+        return wait_until(lambda: next((one for one in self.all() if text in one), None))
 
 
 @pytest.fixture
@@ -60,7 +62,7 @@ def alert_process(pid):
             found = [one for one in psutil.Process(pid).children() if one.name() == "alerts"]
             return found[0] if found and found[0].status() != psutil.STATUS_ZOMBIE else None
 
-    return eventually(find)
+    return wait_until(find)
 
 
 def is_gone(process):
@@ -118,18 +120,18 @@ def test_failures_of_both_channels_are_warnings_without_the_url(
     monitor.status = 500
     metrics = tmp_path / "otp.prom"
     node = otp_start(TREE, alerts=patient, metrics={"textfile": str(metrics), "interval": 0.2})
-    eventually(lambda: kinds(node) == {"failed_ping"})
+    wait_until(lambda: kinds(node) == {"failed_ping"})
     mails.hook.write_text(f"echo cannot reach {monitor.url} >&2; exit 7")
     tested = run_otp("test-alert", "--run-dir", node.run_dir)
     assert tested.returncode == 1
     assert "exit code 7: cannot reach URL" in tested.stderr
     assert kinds(node) == {"failed_ping", "failed_alert"}
-    eventually(lambda: metrics.exists() and "failed_alert" in metrics.read_text())
+    wait_until(lambda: metrics.exists() and "failed_alert" in metrics.read_text())
     assert SECRET not in repr([tested, node.status(), metrics.read_text(), capfd.readouterr()])
     monitor.status = 200
     mails.hook.unlink()
     mails.wait_for("this is a test")
-    eventually(lambda: not kinds(node))
+    wait_until(lambda: not kinds(node))
 
 
 @pytest.mark.long
@@ -140,7 +142,7 @@ def test_the_text_of_a_child_is_one_line_on_stdin(otp_start, alerts, mails):
     node = otp_start(otp.Supervisor("shop", [job]), alerts=alerts | {"grace": 1000})
     with suppress(otp.OtpError):
         node.restart_child("/", "job")
-    eventually(lambda: "failed_job" in kinds(node))
+    wait_until(lambda: "failed_job" in kinds(node))
     assert run_otp("test-alert", "--run-dir", node.run_dir).returncode == 0
     _, line = (mails.folder / "stdin").read_text().splitlines()
     assert line.startswith("shop/job: ")
@@ -175,7 +177,7 @@ def hanging_import(folder, options):
     )
     with subprocess.Popen(otp_command("run"), cwd=folder, env=environ()) as process:
         try:
-            eventually((folder / "importing").exists)
+            wait_until((folder / "importing").exists)
             yield lambda: run_otp("status", "--strict", "--run-dir", node["run_dir"])
         finally:
             process.terminate()
@@ -206,7 +208,7 @@ def test_a_killed_node_alerts_and_leaves_no_process(otp_start, patient, mails, m
     process = alert_process(node.pid)
     os.kill(node.pid, signal.SIGKILL)
     mails.wait_for("it was killed")
-    eventually(lambda: is_gone(process))
+    wait_until(lambda: is_gone(process))
     assert not psutil.pid_exists(int((mails.folder / "left").read_text()))
 
 
@@ -217,11 +219,11 @@ def test_the_alerts_return_after_the_loss_of_their_process_or_the_zygote(
     node = otp_start(TREE, alerts=patient)
     monitor.wait_for_pings()
     alert_process(node.pid).kill()
-    eventually(lambda: kinds(node) == {"failed_alert"})
-    eventually(lambda: not kinds(node))
+    wait_until(lambda: kinds(node) == {"failed_alert"})
+    wait_until(lambda: not kinds(node))
     second = alert_process(node.pid)
     node.kill("zygote")
-    eventually(lambda: is_gone(second))
+    wait_until(lambda: is_gone(second))
     monitor.wait_for_pings(2)
 
 

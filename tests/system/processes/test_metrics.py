@@ -129,7 +129,7 @@ def test_an_exporter_that_gave_up_returns_and_never_counts_as_down(
         assert status.ok and not status.warnings, status
         return True
 
-    eventually(is_well, ignoring=(AssertionError,))
+    eventually(is_well, within=60, ignoring=(AssertionError,))
     with node.expect(otp.ChildStartFailed, "otp/metrics", never=[(otp.GaveUp, "otp/metrics")]):
         pass
     file.parent.mkdir()

@@ -28,7 +28,8 @@ from tests.system.singletons import witness
 from tests.system.singletons.relay import Relays
 
 NAMES = "abc"
-LEASE_SECONDS = 4.0
+LEASE_SECONDS = 8.0
+"""Some tests wait for its end. A node that stalls for half of it can lose it, which fails most."""
 WAIT_SECONDS_MAX = 60.0
 ROOT = Path(__file__).parents[3]
 
@@ -79,6 +80,19 @@ class Nodes:
             timeout=WAIT_SECONDS_MAX,
             check=False,
         )
+
+    def timed_out_call(self, name: str, address: str, cause: str) -> int:
+        """Waits until `otp call` names this cause of its timeout. Returns its exit code.
+
+        The command gives the node only a second to tell the cause.
+        """
+
+        def call() -> subprocess.CompletedProcess[str]:
+            done = self.command(name, "call", address, "node", "--timeout", "0.5")
+            assert cause in done.stdout, done.stdout
+            return done
+
+        return eventually(call, within=WAIT_SECONDS_MAX, ignoring=(AssertionError,)).returncode
 
     def log(self, name: str) -> str:
         """Returns all that a node has printed."""

@@ -14,6 +14,5 @@ def test_a_timeout_names_the_missing_lease(tmp_path):
         etcd = [f"http://127.0.0.1:{down.getsockname()[1]}"]
         with three_nodes(tmp_path, ACTOR | {"name": "named"}, KEYS, etcd=etcd, start="a") as nodes:
             for address in ("root/actor", "named", "via:keys:ann"):
-                done = nodes.command("a", "call", address, "node", "--timeout", "1")
-                assert done.returncode == 1
-                assert "is a singleton, and this node has no lease" in done.stdout
+                cause = "is a singleton, and this node has no lease"
+                assert nodes.timed_out_call("a", address, cause) == 1

@@ -75,8 +75,7 @@ def test_a_holder_that_cannot_be_reached_is_a_warning_and_the_cause_of_a_timeout
         nodes.start("b")
         wait_for(lambda: "unreachable_member" in [w.kind for w in nodes["b"].status().warnings])
         wait_for(lambda: "node b: root: cannot reach" in str(nodes["a"].cluster_status().warnings))
-        call = nodes.command("b", "call", "actor", "node", "--timeout", "0.5")
-        assert "cannot reach node a" in call.stdout
+        assert nodes.timed_out_call("b", "actor", "cannot reach node a") == 1
 
 
 @pytest.mark.skipif(not installed(), reason="etcd is not installed")

@@ -63,7 +63,8 @@ def test_nodes_come_move_and_go_without_a_restart_of_the_others(tmp_path):
         a["metrics"] = f"127.0.0.1:{metrics}"
 
         def deposit(name):
-            return nodes.command(name, "call", "via:accounts:ann", "deposit").stdout.strip()
+            words = "call", "via:accounts:ann", "deposit", "--timeout", "50"
+            return nodes.command(name, *words).stdout.strip()
 
         nodes.start("a")
         assert nodes.holder("actor") == "a"

@@ -198,7 +198,7 @@ def test_a_lost_lease_counts_as_no_restart_and_stops_no_sibling(nodes):
 
 
 def test_a_lease_that_is_not_renewed_stops_its_children_in_order(nodes):
-    # This short lease leaves them half a second before the kill, which a busy machine can miss.
+    # This lease leaves them less than a second before the kill, which a busy machine can miss.
     for _ in range(5):
         if (last_exit := lose_lease(nodes, signal.SIGSTOP)) != "killed: the node lost its lease":
             break
