@@ -186,7 +186,7 @@ def visible(text: str) -> str:
 
 @lru_cache(TEXTS_KEPT_MAX)
 def _isolated(text: str) -> str:
-    has_letters = any(map(_from_right, text))
+    has_letters = has_letters_from_right(text)
     hidden = JOINERS + DIRECTION_MARKS if has_letters else JOINERS
     shown: list[str] = []
     opened: list[tuple[int, int]] = []  # the place of each isolate, and the letters before it
@@ -213,6 +213,11 @@ def _isolated(text: str) -> str:
 def printable(text: str) -> str:
     """Returns visible text for terminals and tables, where isolates would only be in the way."""
     return visible(text.translate(NO_ISOLATES)).translate(NO_ISOLATES)
+
+
+def has_letters_from_right(text: str) -> bool:
+    """Returns whether a part of a text is written from right to left."""
+    return any(map(_from_right, _BLOCKS_FROM_RIGHT.findall(text)))
 
 
 def _from_right(character: str) -> bool:

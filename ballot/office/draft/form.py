@@ -71,6 +71,7 @@ _WITH_WORDS = re.compile(r"more than|of (?:the )?all |members", re.IGNORECASE)
 """A majority that only `Rules.majorities` can have."""
 _BREAKS = re.compile(r"\n{3,}")
 _LINK = re.compile(r"https?://\S")
+_STATEMENT_FIELD = re.compile(r"statement([1-9][0-9]{0,3}):(.+)")
 _METHOD_FIELD = re.compile(r"method([1-9][0-9]{0,3})")
 
 
@@ -97,6 +98,29 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
     """The answers to a motion, in the language of the members; nothing for `ANSWERS`."""
     tie: str = ""
     """Whether officers decide ties, in the same way. Else a lot does, or a motion is rejected."""
+    statements: tuple[tuple[str, str], ...] = ()
+    """Pairs of a name and its statement, so the lines of `candidates` can be in any order.
+
+    A statement stays when its name leaves the list: the officer may only have corrected the name.
+    """
+
+    @property
+    def names(self) -> list[str]:
+        """The names in `candidates`, each one once."""
+        names = (_name_and_link(line)[0] for line in _lines(self.candidates))
+        return [*{_same_name(name): name for name in names if name}.values()]
+
+    @property
+    def statements_by_name(self) -> dict[str, str]:
+        """The statement of each of `names`, which can be empty."""
+        texts = {_same_name(name): text for name, text in self.statements}
+        return {name: texts.get(_same_name(name), "") for name in self.names}
+
+    @property
+    def stray_statements(self) -> dict[str, str]:
+        """The statements of people who are not in `candidates`. Members do not see them."""
+        listed = {*map(_same_name, self.names)}
+        return {name: text for name, text in self.statements if _same_name(name) not in listed}
 
     @property
     def has_one_seat(self) -> bool:
@@ -127,14 +151,25 @@ class DraftForm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def draft_of(form: Mapping[str, str]) -> DraftForm:
-    """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ..."""
+    """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ...
+
+    `statement2:Ann Lee` has a statement, and `owner2:Ann Lee` can give it to another candidate.
+    """
 
     def given(name: str) -> str:
         return form.get(name, "").replace("\r\n", "\n")
 
+    statements: dict[int, dict[str, str]] = {}
+    for field in form:
+        if (found := _STATEMENT_FIELD.fullmatch(field)) and (text := given(field)):
+            texts = statements.setdefault(int(found[1]), {})
+            owner = given(f"owner{found[1]}:{found[2]}") or found[2]
+            texts[owner] = f"{texts[owner]}\n\n{text}" if owner in texts else text
+
     def question(n: int) -> QuestionForm:
         sent = QuestionForm(
-            **{name: given(f"{name}{n}") for name in QuestionForm.__struct_fields__}
+            **{name: given(f"{name}{n}") for name in _texts(QuestionForm())},
+            statements=tuple(statements.get(n, {}).items()),
         )
         is_motion = sent.method == "motion"
         return replace(
@@ -153,6 +188,7 @@ def check_size(form: DraftForm) -> None:
     """Raises BadDraft if a form is too large even for a draft."""
     parts = (_texts(form), *map(_texts, form.questions))
     size = sum(len(text) for texts in parts for text in texts.values())
+    size += sum(len(name + text) for each in form.questions for name, text in each.statements)
     if size > DRAFT_CHARS_MAX:
         text = later(
             "This ballot paper has {n} characters, but the limit is {most}. Shorten it, or move "
@@ -301,10 +337,12 @@ def with_motions(form: DraftForm, number: int) -> DraftForm:
     before, questions = form.questions[: number - 1], form.questions[number - 1 : number]
     motions = []
     for question in questions:
+        statements = question.statements_by_name
         for line in _lines(question.candidates):
             name, link = _name_and_link(line)
             title = answer(question.title or form.title, f"{name}?")
-            about = "\n".join(filter(None, (question.about, link)))
+            texts = "\n\n".join(filter(None, (question.about, statements.get(name))))
+            about = "\n".join(filter(None, (texts, link)))
             motions.append(QuestionForm(title=title, about=about))
     return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
 
@@ -360,6 +398,7 @@ def _question_form(definition: Definition, about: str) -> QuestionForm:
     rules, one_seat = contest.rules, contest.method in ONE_SEAT
     choices = contest.max_ranks or contest.max_choices
     own = own_answers(contest)
+    listed = [c for c in contest.candidates if not c.none_of_the_above and not own]
     return QuestionForm(
         title=definition.title,
         about=about,
@@ -368,11 +407,8 @@ def _question_form(definition: Definition, about: str) -> QuestionForm:
         choices=str(choices) if choices else "",
         quorum=str(rules.quorum or "; ".join(rules.quorums or ())),
         majority=rules.threshold or rules.majority or "; ".join(rules.majorities or ()),
-        candidates="\n".join(
-            f"{c.name} {c.about or ''}".strip()
-            for c in contest.candidates
-            if not c.none_of_the_above and not own
-        ),
+        candidates="\n".join(f"{c.name} {c.about}" if is_link(c.about) else c.name for c in listed),
+        statements=tuple((c.name, c.about) for c in listed if c.about and not is_link(c.about)),
         none="1" if any(c.none_of_the_above for c in contest.candidates) else "",
         tie="1" if rules.tie == "officers" else "",
         **own,
@@ -492,6 +528,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         raise BadDraft(say("If there is only one candidate, ask a yes-or-no question instead."))
     found: dict[str, Person] = {}
     names, untried = set[str](), dict[str, Iterator[str]]()
+    statements = form.statements_by_name
     for line in lines:
         name, link = _name_and_link(line)
         if not name:
@@ -504,7 +541,9 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         names.add(name.casefold())
         stem = _stem(name)  # the same for all names without Latin letters
         id = next(id for id in untried.setdefault(stem, _ids(stem)) if id not in found)
-        found[id] = Person(name, about=link or msgspec.UNSET)
+        found[id] = Person(
+            name, about=_about(name, statements.get(name, ""), link) or msgspec.UNSET
+        )
     if form.none:
         if NOBODY.casefold() in names:
             text = later("“{name}” appears twice. Remove it from the list.")
@@ -513,6 +552,25 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
             raise BadDraft(say("“{name}” can only be offered when there is one seat.", name=NOBODY))
         found[id_of_name(NOBODY, found)] = Person(NOBODY, none_of_the_above=True)
     return found
+
+
+def _about(name: str, statement: str, link: str) -> str:
+    """Returns a statement with the link below it: a candidate has one text. Raises BadDraft."""
+    if not statement:
+        return link
+    end = f"\n\n{link}" if link else ""
+    if problem := length_problem(statement, max(0, ABOUT_CHARS_MAX - len(end))):
+        raise BadDraft(say("{text}: {more}", text=name, more=problem))
+    return statement + end
+
+
+def is_link(about: str | msgspec.UnsetType) -> bool:
+    """Returns whether the text about a candidate is only the address of a page."""
+    return bool(about) and re.fullmatch(r"https?://[^\s\"'<>]+", str(about)) is not None
+
+
+def _same_name(name: str) -> str:
+    return " ".join(name.split()).casefold()
 
 
 def _answers(form: QuestionForm, lines: Sequence[str]) -> dict[str, Person]:

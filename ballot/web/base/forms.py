@@ -34,7 +34,7 @@ Verbatim = NewType("Verbatim", str)
 """A text with the spaces around it, such as a pasted table that begins with an empty cell."""
 
 FIELDS_MAX = BALLOT_FIELDS_MAX
-"""Fields of one form. No other form has as many as the largest ballot."""
+"""Fields of one form, as in the largest ballot. A route can have the option `fields_max`."""
 NO_NUMBER = -1
 """The value of a field of the type `int` that has no whole number."""
 
@@ -61,9 +61,10 @@ class ButtonForm(msgspec.Struct, frozen=True):
 
 async def form_data(request: Request[Any, Any, Any], what: str = "form") -> dict[str, list[str]]:
     """Returns the fields of a form without files. Raises ClientException."""
+    most = request.route_handler.opt.get("fields_max", FIELDS_MAX)
     try:
         body = (await request.body()).decode()
-        return parse_qs(body, keep_blank_values=True, max_num_fields=FIELDS_MAX)
+        return parse_qs(body, keep_blank_values=True, max_num_fields=most)
     except ValueError:
         raise ClientException(f"This is not a valid {what} for this page.") from None
 

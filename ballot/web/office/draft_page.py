@@ -12,10 +12,11 @@ from litestar.di import NamedDependency
 
 from ballot.election.messages import UNCHANGED, Paper
 from ballot.election.projections import Figures
-from ballot.election.validation import ONE_SEAT, WORDING_CHARS_MAX
+from ballot.election.validation import ABOUT_CHARS_MAX, ONE_SEAT, WORDING_CHARS_MAX
 from ballot.election.vote import Vote
 from ballot.i18n.language import language, languages, say, use
 from ballot.i18n.machine_zone import machine_zone
+from ballot.i18n.numbers import whole_number
 from ballot.office.database import OfficeError
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.office.draft.form import (
@@ -32,12 +33,13 @@ from ballot.office.draft.form import (
     with_question_moved,
 )
 from ballot.office.draft.rule_menus import OTHER, SIMPLE, UNANIMOUS, USUAL, menus_of
+from ballot.office.draft.seal_warnings import STRAY_STATEMENT
 from ballot.report.conditions import majority_text
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.forms import NO_NUMBER, Texts, as_struct, form_data, post_form
+from ballot.web.base.forms import FIELDS_MAX, NO_NUMBER, Texts, as_struct, form_data, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.office.context import Visit
 from ballot.web.office.home import steps
@@ -47,6 +49,12 @@ from otp.replication.messages import Record
 
 NOWHERE = Record(0, "", (), "pending", None, 0, "")
 """The record of a question that no node has yet."""
+STATEMENT_FIELDS_MAX = 2_000
+"""With more candidates in all questions, the form offers no empty fields for statements."""
+OWNER_MENUS_MAX = 20
+"""So many stray statements of a question have a menu at a time, since each lists the candidates."""
+DRAFT_FIELDS_MAX = FIELDS_MAX + 2 * STATEMENT_FIELDS_MAX + QUESTIONS_MAX * OWNER_MENUS_MAX
+"""If all names change, each candidate has an empty field and a stray statement."""
 
 
 class SentDraft(msgspec.Struct, frozen=True):
@@ -79,7 +87,8 @@ def _moves(draft: DraftForm) -> dict[str, tuple[int, int]]:
     return moves
 
 
-def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
+def _page(visit: Visit, draft: DraftForm, problem: str = "", unfolded: str = "") -> Response[Any]:
+    """Returns the form. `unfolded` is the number of a question whose statements are wanted."""
     office, is_full = visit.office, len(draft.questions) >= QUESTIONS_MAX
     return visit.page(
         "office_draft_form.html",
@@ -92,6 +101,11 @@ def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
         nobody=NOBODY,
         one_seat=ONE_SEAT,
         wording_max=WORDING_CHARS_MAX,
+        statement_max=ABOUT_CHARS_MAX,
+        offers_statements=sum(len(q.names) for q in draft.questions) <= STATEMENT_FIELDS_MAX,
+        stray_statement=STRAY_STATEMENT,
+        menus_max=OWNER_MENUS_MAX,
+        unfolded=unfolded,
         answers=[(answer.lower(), say(answer)) for answer in ANSWERS],
         motions=motion_buttons(draft),
         no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
@@ -104,12 +118,16 @@ def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
 
 
 @get(f"{VOTE_PATH}/paper", include_in_schema=False)
-async def draft_page(visit: NamedDependency[Visit]) -> Response[Any]:
+async def draft_page(
+    request: Request[Any, Any, Any], visit: NamedDependency[Visit]
+) -> Response[Any]:
     """The form of the ballot paper."""
-    return visit.go() if visit.vote.sealed else _page(visit, visit.vote.paper)
+    if visit.vote.sealed:
+        return visit.go()
+    return _page(visit, visit.vote.paper, unfolded=request.query_params.get("statements", ""))
 
 
-@post_form(f"{VOTE_PATH}/paper", SentDraft, UPLOAD_BYTES_MAX)
+@post_form(f"{VOTE_PATH}/paper", SentDraft, UPLOAD_BYTES_MAX, fields_max=DRAFT_FIELDS_MAX)
 async def draft_form(
     visit: NamedDependency[Visit], form: NamedDependency[SentDraft]
 ) -> Response[Any]:
@@ -128,6 +146,8 @@ async def draft_form(
         number, target = move
         draft = with_question_moved(draft, number, to=target)
         changed = f"#question{target}"
+    elif wanted := whole_number(action.partition("statements")[2], 4):
+        changed = f"?statements={wanted}#statements{wanted}"
     elif action.startswith("motion"):
         if "title" not in form.texts:  # the page of the vote has this button, but no other field
             draft = vote.paper

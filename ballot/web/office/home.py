@@ -290,7 +290,9 @@ def _present_draft(vote: StoredVote) -> DraftForm:
     for place, (key, sealed) in enumerate([*vote.sealed.items()][: len(questions)]):
         if key in vote.candidates:
             (now,) = form_of([present(sealed, vote.candidates[key])]).questions
-            questions[place] = msgspec.structs.replace(questions[place], candidates=now.candidates)
+            questions[place] = msgspec.structs.replace(
+                questions[place], candidates=now.candidates, statements=now.statements
+            )
     secret = "1" if vote.secrecy == "secret" and not vote.paper.shares else ""
     return msgspec.structs.replace(vote.paper, questions=tuple(questions), secret=secret)
 

@@ -16,10 +16,17 @@ from ballot.office.draft.form import (
     BadDraft,
     definitions,
     introduction_of,
+    is_link,
     motion_buttons,
     wording_of,
 )
-from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from ballot.office.draft.seal_warnings import (
+    Namesake,
+    about_texts,
+    doubts,
+    namesake_sentence,
+    same_title,
+)
 from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.owners import counted_twice
 from ballot.office.members.proxies import by_proxy
@@ -45,6 +52,7 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
         missing = str(error)
     if found:
         warnings = doubts(found, len(members), now_ms(), sum(each.share for each in members))
+        warnings += about_texts(vote.paper, found)
         warnings.append(counted_twice(found, members))
         warnings.append(namesake_sentence(await _namesakes(visit)))
     whole = Vote(found)
@@ -57,7 +65,10 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
                 each.title,
                 wording_of(each, is_first=each is found[0]),
                 [c.name for c in with_usual_answers(each).contest.candidates],
-                "\n".join(f"{c.name}: {c.about}" for c in each.contest.candidates if c.about),
+                "\n".join(
+                    f"{c.name}: {c.about}" for c in each.contest.candidates if is_link(c.about)
+                ),
+                [c for c in each.contest.candidates if c.about and not is_link(c.about)],
                 conditions(each, len(members) or None),
                 method_sentences(each),
             )

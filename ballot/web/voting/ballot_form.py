@@ -7,12 +7,10 @@ the number of a candidate.
 from __future__ import annotations
 
 import random
-import re
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
-from msgspec import UnsetType
 
 from ballot.election import messages as m
 from ballot.election.scores import choice_to_scores
@@ -24,7 +22,7 @@ from ballot.election.validation import (
 )
 from ballot.i18n.language import current, later, say
 from ballot.i18n.numbers import whole_number
-from ballot.office.draft.form import wording_of
+from ballot.office.draft.form import is_link, wording_of
 from ballot.report.conditions import conditions
 from ballot.report.names import Name, candidate_names, visible
 from ballot.web.voting import voter_texts as texts
@@ -35,11 +33,25 @@ if TYPE_CHECKING:  # jobs use this module, and load no web framework
 Kind = Literal["ranked", "scores", "one", "some"]
 NAMES_SHOWN = 5
 """Of a ballot in one line."""
+CAPTION_CHARS_MAX = 60
+"""A few words such as "Treasurer since 2021" need no more room than the line that unfolds them."""
 TOO_MANY = later("too many marks")
 
 
 class FormError(Exception):
     """The ballot could not count. The message tells the voter what to change."""
+
+
+class CodeError(FormError):
+    """The code is missing or wrong. No other error shows it: people send screenshots for help."""
+
+
+class MarkError(FormError):
+    """A mistake in the marks for the question with this number."""
+
+    def __init__(self, number: int, text: str) -> None:
+        super().__init__(text)
+        self.number = number
 
 
 class CandidateRow(msgspec.Struct, frozen=True):
@@ -56,7 +68,8 @@ class QuestionFields(msgspec.Struct, frozen=True):
     """A question on the page. `most` is the limit of ranks or choices, or the best score.
 
     `can_abstain` says that people can abstain: then nobody needs "I do not choose". `rules` are the
-    `conditions` of the contest.
+    `conditions` of the contest. `folds` says that the texts about its candidates are folded: all or
+    none, so that no candidate stands out.
     """
 
     number: int
@@ -68,6 +81,7 @@ class QuestionFields(msgspec.Struct, frozen=True):
     rows: tuple[CandidateRow, ...]
     can_abstain: bool
     rules: tuple[str, ...]
+    folds: bool
 
 
 def first(form: Form, name: str) -> str:
@@ -122,12 +136,13 @@ def question(number: int, definition: m.Definition, form: Form, seed: str) -> Qu
         tuple(rows),
         contest.method == "motion" and "abstain" in motion_answers(contest),
         conditions(definition),
+        not all(_is_caption(row.about) for row in rows),
     )
 
 
-def is_link(about: str | UnsetType) -> bool:
-    """Returns whether the text about a candidate is only the address of a page."""
-    return bool(about) and re.fullmatch(r"https?://[^\s\"'<>]+", str(about)) is not None
+def _is_caption(about: str) -> bool:
+    """Returns whether a text is one short line without links, which can stand beside a name."""
+    return len(about) <= CAPTION_CHARS_MAX and about.isprintable() and "://" not in about
 
 
 def most_marks(contest: m.Contest) -> int:
@@ -141,7 +156,14 @@ def most_marks(contest: m.Contest) -> int:
 
 
 def read_choice(number: int, definition: m.Definition, form: Form) -> m.Choice:
-    """Returns the choice in a form. Raises FormError for one that could not count."""
+    """Returns the choice in a form. Raises MarkError for one that could not count."""
+    try:
+        return _choice(number, definition, form)
+    except FormError as error:
+        raise MarkError(number, str(error)) from None
+
+
+def _choice(number: int, definition: m.Definition, form: Form) -> m.Choice:
     contest, kind = definition.contest, kind_of(definition.contest)
     ids, title = [each.id for each in contest.candidates], visible(definition.title)
     if kind in ("one", "some"):

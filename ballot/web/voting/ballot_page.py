@@ -42,7 +42,9 @@ from ballot.web.secret.opener import Opener, is_one_computer
 from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import (
+    CodeError,
     FormError,
+    MarkError,
     QuestionFields,
     fields,
     first,
@@ -234,14 +236,23 @@ class BallotPage:
 
     # ------------------------------------------------------------ the three steps
 
-    def choose(self, *, error: str = "", present: str = "") -> Response[str]:
+    def choose(self, *, error: FormError | None = None, present: str = "") -> Response[str]:
         """The first step: the open questions, with the marks of the form.
 
         If there are none, the page only says how the vote stands.
         """
         asked = [self._form_of(each) for each in self.questions if each.stage.is_open]
         about = introduction_of(self.questions[0].sealed) if asked else ""
-        return self._page("choose", questions=asked, about=about, error=error, present=present)
+        number = error.number if isinstance(error, MarkError) else 0
+        return self._page(
+            "choose",
+            questions=asked,
+            about=about,
+            error=str(error or ""),
+            error_at=number if any(each.number == number for each in asked) else 0,
+            is_code_wrong=isinstance(error, CodeError),
+            present=present,
+        )
 
     def _form_of(self, asked: BallotQuestion) -> QuestionFields:
         """Returns a question as a form, which says who has withdrawn."""
@@ -260,7 +271,7 @@ class BallotPage:
                 case "status":
                     return await self._status()
         except FormError as error:
-            return self.choose(error=str(error))
+            return self.choose(error=error)
         return self.choose()
 
     async def _status(self) -> Response[str]:
@@ -292,7 +303,7 @@ class BallotPage:
             return await self._status()
         for each in asked:
             if has_mark(each.number, each.known.stats.candidates.withdrawn, self._form):
-                raise FormError(say(texts.WITHDRAWN))
+                raise MarkError(each.number, say(texts.WITHDRAWN))
         choices = self._choices(asked)
         present = [voters[each.number - 1].present for each in asked]
         ids = [(new_id().hex(), ballot.hex()) for ballot in present]
@@ -416,7 +427,7 @@ class BallotPage:
     def _valid_code(self) -> str:
         """Returns the code without spaces and the like. Raises FormError."""
         if (code := normal_code(self._code)) is None:
-            raise FormError(say(texts.NO_CODE))
+            raise CodeError(say(texts.NO_CODE))
         return code
 
     # ------------------------------------------------------------ the writers
@@ -429,7 +440,7 @@ class BallotPage:
         code = self._valid_code()
         answers = await asyncio.gather(*(self._voter(each, code) for each in self.questions))
         if not all(answers):
-            raise FormError(say(texts.WRONG_CODE))
+            raise CodeError(say(texts.WRONG_CODE))
         voters = [answer for answer in answers if answer is not None]
         if any(voter.present == ON_PAPER for voter in voters):
             raise FormError(say(texts.ON_PAPER))

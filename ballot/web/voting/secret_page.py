@@ -30,7 +30,7 @@ from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, html
 from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
-from ballot.web.voting.ballot_form import FormError, first, kind_of, most_marks
+from ballot.web.voting.ballot_form import CodeError, FormError, first, kind_of, most_marks
 from ballot.web.voting.ballot_page import (
     VOTER,
     BallotPage,
@@ -117,7 +117,7 @@ class SecretBallotPage(BallotPage):
         """Returns the public key of the voter. Raises FormError."""
         key = first(self._form, "voter")
         if not _PUBLIC_KEY.fullmatch(key):
-            raise FormError(say(texts.NO_CODE))
+            raise CodeError(say(texts.NO_CODE))
         return key
 
     async def _status(self) -> Response[str]:

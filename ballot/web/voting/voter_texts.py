@@ -210,6 +210,7 @@ CHOOSE = later("choose")
 
 MORE = later("More")
 FOLD_TEXT = later("Hide or show the text")
+STATEMENT = later("Statement")
 NO_SUCH_VOTE = later("There is no vote at this address. Please check the link in your message.")
 NO_PAGE = later(
     "This election has no online ballot page. Members vote through the people who run it."

@@ -28,6 +28,7 @@ DECIDING_FIELDS = {
 NEUTRAL_FIELDS = {
     *("title", "about", "contact", "opens", "closes", "time_zone", "reminders", "language"),
     *("secret", "title1", "about1", "yes1", "no1", "abstain1", "majority1_shown", "quorum1_shown"),
+    "statements1",
 }
 """The same ballots must give the same result, whatever these fields say."""
 

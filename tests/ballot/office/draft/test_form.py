@@ -95,7 +95,7 @@ def test_members_can_want_nobody() -> None:
 def test_the_form_comes_back_as_it_was_sent() -> None:
     sent: dict[str, Any] = {name: getattr(PAPER, name) for name in ("title", "time_zone")}
     for number, question in enumerate(PAPER.questions, start=1):
-        for name in QuestionForm.__struct_fields__:
+        for name in {*QuestionForm.__struct_fields__} - {"statements"}:
             sent[f"{name}{number}"] = getattr(question, name).replace("\n", "\r\n")
     assert draft_of(sent) == PAPER
 

@@ -89,6 +89,8 @@ def test_each_field_has_a_limit(part):
         long = {name: "1" * 20_001}
         if name == "candidates":
             long = {"method": "irv", name: f"Ann\n{long[name]}"}
+        if name == "statements":
+            long = {"method": "irv", "candidates": "Ann\nBo", name: (("Ann", long[name]),)}
         paper = paper_with(**long) if part is DraftForm else paper_with(replace(MOTION, **long))
         with raises(BadDraft, "20,001", "limit"):
             definitions(paper, KEY)
