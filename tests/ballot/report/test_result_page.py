@@ -280,3 +280,12 @@ def test_counts_on_one_computer_are_not_called_independent() -> None:
     for text in (cluster, alone):
         assert "Counted on one computer" in text and "independently" not in text
     assert "Alderbay" in cluster and "Alderbay" not in alone and "/map" not in alone
+
+
+@pytest.mark.parametrize(("paragraphs", "is_folded"), [(1, False), (40, True)])
+def test_long_wording_is_folded(paragraphs: int, is_folded: bool) -> None:
+    page = page_of("runoff")
+    worded = msgspec.structs.replace(page.definition, about="We meet twice.\n\n" * paragraphs)
+    html = render(msgspec.structs.replace(page, definition=worded))
+    section = html.partition('<h2 id="wording">')[2].partition("</section>")[0]
+    assert (section.count("We meet twice."), "<details>" in section) == (paragraphs, is_folded)
