@@ -6,13 +6,28 @@ a clear heading beats such cells. If both readings still fit, the user is asked.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
-from ballot.files.sheets.cells import key, rank_in_header
+from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.tables.headings import meaning_of, words_of
+from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, VOTES, chosen_question
 from ballot.files.tables.named_columns import read_names, separator_of, split_answer
 from ballot.files.tables.questions import Answer, Doubt, answer
-from ballot.files.tables.roles import FEW, Body, Reading, SourceTable, is_no_name, mostly, value
+from ballot.files.tables.roles import (
+    FEW,
+    Body,
+    Reading,
+    SourceTable,
+    is_fraction,
+    is_no_name,
+    mostly,
+    value,
+    whole,
+)
+from ballot.files.tables.shapes import SHAPES
 
 _CANDIDATE = words_of("candidate candidates nominee option kandidat candidat candidato kandidaat")
 _STATUS = words_of("elected incumbent winner won gewählt élu sortant")
@@ -21,6 +36,34 @@ _CHOICE = _CANDIDATE | words_of("""
 """)
 _CIRCUMSTANCE = words_of("method type mode channel source status date time place location voting")
 """Beside "vote" or "option", these say how a ballot was cast, as in "Vote method"."""
+_BESIDE_CANDIDATE = words_of("name names full of the s nom du des nombre del nome naam")
+_CANDIDATES = _CANDIDATE | words_of("""
+    nominees options kandidaten kandidatin candidats candidatos candidati kandydat kandidát кандидат
+""")
+_QUIZ_QUESTION = re.compile(r"\d+: ")
+"""Canvas starts the heading of a question with its id. The next heading is its number of points."""
+
+
+def read_quiz(table: SourceTable) -> Reading | None:
+    """Returns the reading of one question of a quiz, or None. Raises UnreadableTable.
+
+    The points beside each answer would pass for marks.
+    """
+    if table.given or table.told.candidate or table.kind == "s":
+        return None
+    body = table.body()
+    headings = body.headings
+    questions = {
+        headings[j]: j
+        for j in table.all[:-1]
+        if _QUIZ_QUESTION.match(headings[j])
+        and (number(headings[j + 1]) is not None or is_fraction(headings[j + 1]))
+        and headings[j] not in body.columns[j]
+    }
+    if not questions:
+        return None
+    narrowed = replace(table.told, columns=(questions[chosen_question(table, [*questions])] + 1,))
+    return read_names(SourceTable(table.sheet, table.method, narrowed), is_tally=False)
 
 
 def read_by_headings(table: SourceTable, marked: Reading | None) -> Reading | None:
@@ -83,6 +126,109 @@ def name_answers(table: SourceTable) -> list[Answer]:
         return []
     body = table.body()
     return _answers(body, _choice_columns(body))
+
+
+def overlooked_shapes(table: SourceTable, reading: Reading | None) -> Iterator[Answer]:
+    """Yields the shapes that use what a reading ignores: a list of candidates, or crosses.
+
+    `reading` is None unless one needs no question.
+    """
+    if table.given or table.sheet.is_turned or (reading and reading.sheet.is_turned):
+        return
+    if reading is None or reading.shape == "grid":
+        yield from _as_totals(_body(table, reading), reading)
+    elif reading.shape == "tally" and reading.heading:
+        yield from _as_weighted(_body(table, reading), reading)
+
+
+def _as_totals(body: Body, grid: Reading | None) -> Iterator[Answer]:
+    """Yields the ways in which each line belongs to the candidate that it names."""
+    listed = [j for j in _unique_columns(body) if _lists_candidates(body.headings[j])]
+    if not listed or (grid and listed[0] in grid.columns):
+        return
+    right = [j for j in body.table.all[listed[0] + 1 :] if any(body.columns[j])]
+    votes = [
+        j
+        for j in right
+        if j not in body.ignored
+        and all(whole(c) is not None or kind_of(c) in (*VOTES, "blank") for c in body.columns[j])
+    ]
+    # In a turned table, the columns are the lines.
+    turned = ["shape=turned", *([f"heading={listed[0] + 1}"] if listed[0] else [])]
+    if others := [j for j in right if j not in votes]:
+        turned.append(f"no-ballots={','.join(f'{j + 1}' for j in others)}")
+    has_totals = not any(kind in ("mark", "no") for j in votes for kind in body.kinds[j])
+    method = "plurality" if body.table.kind == "s" else ""
+    if has_totals and len(votes) == 1 and grid:
+        read = "shape=tally", f"columns={listed[0] + 1}", f"count={body.label(votes[0])}"
+        yield Answer(SHAPES["tally"], read, method)
+    if has_totals and len(votes) > 1:
+        text = f"a line for each {body.label(listed[0])!r}, with votes to add up"
+        yield Answer(text, (*turned, "shape=places"), method)
+    if len(votes) > 1 and grid:
+        yield answer(SHAPES["turned"], *turned)
+
+
+def _as_weighted(body: Body, tally: Reading) -> Iterator[Answer]:
+    """Yields the way in which the supposed candidates are voters, who have put crosses."""
+    headings = body.headings
+    answers = [j for j in body.table.all if kind_of(headings[j]) in ("mark", "no")]
+    columns = [
+        j
+        for j in body.table.all
+        if j not in {*tally.columns, tally.count} | body.ignored
+        and (j in answers or (headings[j] and not meaning_of(headings[j])))
+        and key(headings[j]).rstrip("?") not in _STATUS
+        and all(value(row[j]) <= 1 and kind_of(row[j]) != "text" for _, row in tally.rows())
+    ]
+    crosses = [sum(value(row[j]) for j in columns) for _, row in tally.rows()]
+    if len(columns) < 2 or not any(crosses) or tally.count is None:
+        return
+    are_voters = mostly(crosses) and not _lists_candidates(headings[tally.columns[0]])
+    if are_voters or len({*answers} & {*columns}) > 1:
+        label = body.label(tally.count)
+        read = (
+            "shape=grid",
+            f"heading={tally.heading}",
+            f"columns={','.join(f'{j + 1}' for j in columns)}",
+            f"count={label}",
+        )
+        for_marks = "plurality" if max(crosses) == 1 else "approval"
+        yield Answer(_weighted(label), read, for_marks if body.table.kind == "r" else "")
+
+
+def with_weight_note(table: SourceTable, reading: Reading) -> Reading:
+    """Adds a note to ballots with names and numbers of votes: they look like totals, too."""
+    told = table.told
+    if reading.shape != "grid" or reading.count is None or reading.sheet.is_turned:
+        return reading
+    if told.shape or told.count or table.given or table.kind not in "av":
+        return reading
+    body, label = _body(table, reading), reading.label(reading.count)
+    if "weight" in key(label) or {*_unique_columns(body)} <= {*reading.columns}:
+        return reading
+    answers = answer(_weighted(label), "shape=grid"), answer(SHAPES["tally"], "shape=tally")
+    doubt = Doubt("Does each line belong to a voter, or to a candidate?", answers, is_implied=True)
+    return replace(reading, doubts=(*reading.doubts, doubt))
+
+
+def _weighted(label: str) -> str:
+    return f"a ballot on each line, weighted by {label!r}"
+
+
+def _lists_candidates(heading: str) -> bool:
+    """Returns whether a heading is one such as "Name of candidate", but not "Other candidate"."""
+    words = words_of(heading) - _BESIDE_CANDIDATE
+    return bool(words) and words <= _CANDIDATES
+
+
+def _unique_columns(body: Body) -> list[int]:
+    """Returns the columns with another name on each line, as a list of candidates has."""
+    if len(body.rows) > TURNED_ROWS_MAX:
+        return []
+    texts = (j for j in body.table.all if j not in body.ignored and "number" not in body.kinds[j])
+    names = {j: [key(c) for c in body.columns[j] if c and not is_no_name(c)] for j in texts}
+    return [j for j in names if len({*names[j]}) == len(names[j]) > max(1, len(body.rows) / 2)]
 
 
 def _is_choice_heading(heading: str) -> bool:

@@ -13,6 +13,7 @@ from ballot.files.tables.headings import NOBODY, is_sum, meaning_of, numbered, w
 from ballot.files.tables.marked_columns import VOTES, check_width, chosen_question, numbers_mean
 from ballot.files.tables.questions import Answer, Doubt, UnreadableTable, answer
 from ballot.files.tables.roles import (
+    DATE,
     FEW,
     HEAD_ROWS_MAX,
     Body,
@@ -188,7 +189,11 @@ def _heads(table: SourceTable) -> set[int]:
     has_titles = filled[first] < usual or usual == 1 < filled[below]
     has_titles = has_titles and sum(map(bool, map(rank_in_header, table.rows[first]))) < 2
     heads = range(first, below + 1) if has_titles else [first]
-    return {-1 if _has_values(table, i) else i for i in heads if i < HEAD_ROWS_MAX}
+    return {
+        -1 if _has_values(table, i) and not _has_headings(table, i) else i
+        for i in heads
+        if i < HEAD_ROWS_MAX
+    }
 
 
 def _has_values(table: SourceTable, i: int) -> bool:
@@ -203,6 +208,27 @@ def _has_values(table: SourceTable, i: int) -> bool:
         (found := kind(cell)) and mostly(kind(row[j]) == found for row in table.rows[i + 1 :])
         for j, cell in enumerate(table.rows[i])
     )
+
+
+def _has_headings(table: SourceTable, i: int) -> bool:
+    """Returns whether the texts of a row prove that it has headings, even if some are numbers.
+
+    One of them has the told question, or stands above dates. Or several stand above numbers.
+    """
+    wanted, above_numbers = key(table.told.question or ""), 0
+    has_date = any(map(DATE.fullmatch, table.rows[i]))
+    for j, cell in enumerate(table.rows[i]):
+        below = [text for text in table.columns[j][i + 1 :] if text]
+        if not below or table.kinds[j][i] != "text" or is_no_name(cell):
+            continue
+        if wanted and wanted in key(cell) and not any(wanted in key(text) for text in below):
+            return True
+        if has_date or any(map(str.isdigit, cell)):
+            continue  # a ballot can have a date or a number in another form
+        if all(map(DATE.fullmatch, below)):
+            return True
+        above_numbers += all(number(text) is not None for text in below)
+    return above_numbers > 1
 
 
 def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
@@ -719,9 +745,28 @@ def _ask_separator(body: Body, words: Sequence[str]) -> None:
     """Asks whether a sign stands between several names in one cell."""
     for sign in "" if body.table.kind == "v" or are_surnames(words) else ",;\n":
         if sum(sign in word for word in words) > FEW * len(words):
-            value, shown = ("line", "a line break") if sign == "\n" else (sign, repr(sign))
-            answers = answer("no", "split=no"), answer("yes", f"split={value}")
-            body.ask(f"Does {shown} separate two names within a cell?", *answers)
+            body.doubts.append(_about_separator(sign))
+
+
+def about_several_names(reading: Reading) -> Doubt | None:
+    """Returns the question whether cells list several names, where each voter has several votes.
+
+    "Salem, OR" is one name. A list has no space, or a name that also stands first in a cell.
+    """
+    cells = {row[reading.columns[0]] for _, row in reading.rows()}
+    for sign in ",;|\n":
+        lists = [[*map(key, cell.split(sign))] for cell in cells if cell]
+        first, later = {names[0] for names in lists}, {n for names in lists for n in names[1:]}
+        tight = (re.search(rf"\S{re.escape(sign)}[^\W\d]", cell) for cell in cells if cell)
+        if first & later or (sign != "\n" and mostly(tight) and not are_surnames([*cells])):
+            return _about_separator(sign)
+    return None
+
+
+def _about_separator(sign: str) -> Doubt:
+    value, shown = ("line", "a line break") if sign == "\n" else (sign, repr(sign))
+    answers = answer("no", "split=no"), answer("yes", f"split={value}")
+    return Doubt(f"Does {shown} separate two names within a cell?", answers)
 
 
 def _ask_order(body: Body, answers: Sequence[Sequence[str]]) -> None:

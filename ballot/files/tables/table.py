@@ -27,11 +27,19 @@ from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
 from ballot.files.tables.ballots import ANSWERS, EXPECTED, TableBallots
-from ballot.files.tables.clear_headings import name_answers, read_by_headings, with_name_doubt
+from ballot.files.tables.clear_headings import (
+    name_answers,
+    overlooked_shapes,
+    read_by_headings,
+    read_quiz,
+    with_name_doubt,
+    with_weight_note,
+)
 from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, read_marked, read_only_headings
 from ballot.files.tables.named_columns import (
+    about_several_names,
     are_surnames,
     has_names_beside,
     read_long,
@@ -315,6 +323,10 @@ class _TableFile:
                 )
             raise FileError(self._file, None, problem)
         _refuse_json(self._file, reading)
+        is_unsplit = reading.shape == "cell" and not reading.separator and told.split is None
+        has_several_votes = self._method == "plurality" and self._seats > 1
+        if is_unsplit and has_several_votes and (several := about_several_names(reading)):
+            reading = msgspec.structs.replace(reading, doubts=(several, *reading.doubts))
         for doubt in reading.doubts:
             if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)
@@ -540,7 +552,10 @@ def _read(table: SourceTable) -> Reading | None:
         if (doubt := error.doubt) is None:
             raise
     is_told = told.shape or told.words or (reading and reading.sheet.is_turned and not doubt)
-    others = () if is_told else (*other_shapes(table, None if doubt else reading),)
+    clear = None if doubt else reading
+    others = [] if is_told else [*other_shapes(table, clear)]
+    overlooked = [] if is_told else [*overlooked_shapes(table, clear)]
+    others += [one for one in overlooked if all(one.read != other.read for other in others)]
     if doubt:
         known = {*(one.read[:1] for one in doubt.answers), reading and (f"shape={reading.shape}",)}
         more = (one for one in others if one.read[:1] not in known)
@@ -555,10 +570,10 @@ def _read(table: SourceTable) -> Reading | None:
             "The layout of the table is not clear from its cells. How is it laid out?",
             (*first, *others),
             is_sure,
-            is_implied=reading is not None and _is_implied(reading, others, told),
+            is_implied=bool(reading and not overlooked and _is_implied(reading, others, told)),
         )
     if not doubt:
-        return reading
+        return reading and with_weight_note(table, reading)
     if not reading:
         raise UnreadableTable(doubt)
     return msgspec.structs.replace(reading, doubts=(doubt, *reading.doubts))
@@ -585,7 +600,7 @@ def _of_shape(table: SourceTable) -> Reading | None:
         return read_words(table)
     if shape == "grid":
         return read_named(table) or read_marked(table)
-    if found := read_long(table) or read_named(table):
+    if found := read_quiz(table) or read_long(table) or read_named(table):
         return found
     marked, unclear = None, None
     try:
