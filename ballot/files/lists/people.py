@@ -9,13 +9,14 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from ballot.files.lists.headings import email_qualifier, is_about_others, is_plain_name
+from ballot.files.lists.voter_files import belenios_voters, helios_voter, older_helios_voters
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key
 from ballot.files.sheets.sheet import read_sheets
 
 EXPECTED = "a table whose first row names the columns, such as name,email"
 
-NAME, EMAIL = "name", "email"
+NAME, EMAIL, WEIGHT = "name", "email", "weight"
 Use = Literal["name", "email", "number", "share", "proxy", "language", ""]
 """What a column is used for."""
 OWNER = re.compile(
@@ -287,7 +288,7 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
     width = max(i + 1 for i, cell in enumerate(first) if cell)
     if not _names_columns(first[:COLUMNS_MAX], [row for _, _, row in rows[start:]], by):
         if "@" in rows[0][1]:
-            return _without_headings(file, rows)
+            return _without_headings(file, rows, by)
         if width <= COLUMNS_MAX:
             raise FileError(file, line, f"expected {EXPECTED}")
     if width > COLUMNS_MAX:
@@ -315,21 +316,36 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
     return People(file, tuple(headings), tuple(people), repeated=frozenset(repeated))
 
 
-def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]]) -> People:
+def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> People:
     """Returns the people of lines such as "Ann Lee <a@x.org>; Bo Ruiz <b@x.org>".
 
     Each address is a person, whose name stands before it, or behind it in all of the line. Raises
     FileError with each line that has a text without an address: it could be one more person.
     """
+    # Where names identify members, all text beside an address stays part of the name. Else the
+    # members of a running vote would seem to be new, and get a second code.
+    keeps_names = key(by) == NAME
+    table = [row for _, _, row in rows]
+    if not keeps_names and (weighted := belenios_voters(table)):
+        cells = (dict(zip((EMAIL, NAME, WEIGHT), voter, strict=True)) for voter in weighted)
+        lines = (line for line, _, _ in rows)
+        return People(file, (EMAIL, NAME, WEIGHT), tuple(map(PersonRow, lines, cells)))
+    of_helios = older_helios_voters(table) or [*map(helios_voter, table)]
     problems, people = Problems(file), list[PersonRow]()
-    for line, given, _ in rows:
+    for (line, given, _), voter in zip(rows, of_helios, strict=True):
         text = _TWICE.sub(r"<\1>", given).replace("mailto:", "")
         addresses = _ADDRESS.findall(text)
         in_brackets = "<" in text  # as mail programs write them; "Lee, Ann" is one name there
         *names, last = [_name(part, in_brackets) for part in _ADDRESS.split(text)]
         if last and names and not names[0] and not in_brackets:
             names, last = [*names[1:], last], ""
-        if last:
+        if voter and (last or (names[0].startswith("password") and not keeps_names)):
+            people.append(PersonRow(line, {EMAIL: voter.email, NAME: voter.name}))
+            continue
+        if last and len(addresses) == 1 and not in_brackets:
+            problem = f"it is not clear whether {last[:80]!r} belongs to {addresses[0][:80]}"
+            problems.add(line, f"{problem} or is another member; {_NAME_COLUMNS}")
+        elif last:
             problems.add(
                 line,
                 f"{last[:80]!r} has no email address; to include members without one, "

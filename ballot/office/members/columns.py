@@ -15,7 +15,7 @@ from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError
 from ballot.office.members.language_column import language_column, language_match
-from ballot.office.members.member_list import address_column, number_columns
+from ballot.office.members.member_list import address_column, id_columns
 from ballot.office.members.name_columns import name_columns, name_match
 from ballot.office.members.proxies import proxy_column, proxy_match
 from ballot.office.members.share_column import share_column
@@ -61,7 +61,7 @@ def columns_of(people: People, shares: str | None) -> list[ListColumn]:
         (None if shares is None else share_column(people, shares), "share"),
     ]
     uses: dict[str | None, Use] = {
-        **dict.fromkeys(number_columns(people), "number"),
+        **dict.fromkeys(id_columns(people), "number"),
         **dict.fromkeys(name_columns(people), "name"),
         **dict(single),
     }

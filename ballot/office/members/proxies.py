@@ -121,12 +121,13 @@ def with_proxies(
                 named[name] = [min(same, key=lambda each: each.number in represented)]
     by_number = {member.number: member for member in (*others, *members)}
     finder = NameFinder((name, each.number) for name, same in named.items() for each in same)
+    by_id = NameFinder((each.member_id, each.number) for each in members if each.member_id)
     counted = set[tuple[int, tuple[str, str]]]()
     for member, cell, line in zip(members, cells, lines, strict=True):
         if not cell:
             found.append(member)
             continue
-        matches = [by_number[number] for number in finder.find(cell)]
+        matches = [by_number[number] for number in finder.find(cell) or by_id.find(cell)]
         if problem := _problem(member, cell, matches, represented):
             wrong.append((line, problem))
             continue
