@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from decimal import ROUND_HALF_UP, Decimal
+from decimal import ROUND_DOWN, ROUND_HALF_UP, Decimal
 
 from ballot.election.counting.result import Votes
 
@@ -33,6 +33,17 @@ def rounded(votes: Votes) -> Votes:
         return int(whole)
     short = votes.quantize(Decimal("0.1"), ROUND_HALF_UP)
     return votes if short == short.to_integral_value() else short
+
+
+def in_tenths(votes: Votes) -> Votes:
+    """Returns a number with at most one decimal, where there is no room for more.
+
+    It never reaches the next whole number, which can be the quota: 36.99 votes become 36.9.
+    """
+    short = rounded(votes)
+    if not isinstance(short, Decimal) or isinstance(short, Share):
+        return short
+    return short.quantize(Decimal("0.1"), ROUND_DOWN)
 
 
 def permille(part: Votes, whole: Votes) -> int:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from html import escape
 from itertools import pairwise
 
@@ -22,6 +23,7 @@ import msgspec
 from ballot.election.counting.result import Result, Round, Votes
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import number
+from ballot.i18n.rounding import in_tenths
 from ballot.report.names import Name, fit, text_width
 from ballot.report.rounds import round_name, standing
 
@@ -175,7 +177,7 @@ class _Drawing:
         last = len(shown.bars) - 1
         self.left, self.right = self._room(0), self._room(last)
         between = layout.width - self.left - self.right - BAR_WIDTH
-        digits = max(len(number(n)) for bars in shown.bars for n in bars.values())
+        digits = max(len(_figure(n)) for bars in shown.bars for n in bars.values())
         least = BAR_WIDTH + LABEL_GAP + digits * layout.char
         self.pitch = max(least, between / max(1, last))
         self.width = self.left + last * self.pitch + BAR_WIDTH + self.right
@@ -260,7 +262,7 @@ class _Drawing:
         source, target = pair
         if source == target:
             return f'<path class="{self.classes[source]}" d="{path}"/>'
-        title = escape(f"{number(votes)}: {self._name(source)} → {self._name(target)}")
+        title = escape(f"{_figure(votes)}: {self._name(source)} → {self._name(target)}")
         return f'<path class="{self.classes[source]}" d="{path}"><title>{title}</title></path>'
 
     def _columns(self) -> Iterator[str]:
@@ -291,7 +293,7 @@ class _Drawing:
         if 0 < column < len(self.shown.bars) - 1:
             x += BAR_WIDTH + LABEL_GAP / 2
             if len(text) * self.layout.char > self.pitch - BAR_WIDTH:
-                text = number(votes)
+                text = escape(_figure(votes))
             return f'<text class="mid" x="{x:.0f}" y="{y + 4:.1f}">{text}</text>'
         side = "end" if column == 0 else "start"
         x += -LABEL_GAP if column == 0 else BAR_WIDTH + LABEL_GAP
@@ -310,9 +312,9 @@ class _Drawing:
         round_ = self.result.rounds[self.shown.columns[column]]
         last = column == len(self.shown.bars) - 1
         if group in round_.elected or (last and group in self.result.winners):
-            return f"{number(votes)} ✓"
+            return f"{escape(_figure(votes))} ✓"
         out = group in round_.eliminated
-        return escape(say("{votes} out", votes=number(votes))) if out else number(votes)
+        return escape(say("{votes} out", votes=_figure(votes)) if out else _figure(votes))
 
     def _name(self, group: str) -> str:
         if group == EXHAUSTED:
@@ -320,3 +322,9 @@ class _Drawing:
         if group == OTHERS:
             return say_count(len(self.shown.groups[OTHERS]), "{n} other", "{n} others")
         return self.names[group].short
+
+
+def _figure(votes: Votes) -> str:
+    """Returns votes with at most one decimal. The list below the diagram has more if needed."""
+    short = in_tenths(votes)
+    return f"<{number(Decimal('0.1'))}" if votes and not short else number(short)

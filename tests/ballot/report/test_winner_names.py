@@ -189,3 +189,19 @@ def test_json_has_the_names_of_all_ids(tmp_path: Path, capsys: pytest.CaptureFix
     found = json.loads(capsys.readouterr().out)
     assert found["winners"] == ["John Smith (1)"]
     assert found["names"] == {"John Smith (1)": "John Smith", "John Smith (2)": "John Smith"}
+
+
+@pytest.mark.parametrize(
+    ("votes", "sentences"),
+    [
+        ((9, 8, 2), "Ann received the most votes (9). The last seat was won with 8."),
+        ((9, 9, 2), "Ann and Bo received the most votes (9 each)."),
+        ((9, 9, 9), "received the most votes (9 each). "),
+    ],
+)
+def test_nobody_has_the_most_votes_alone_if_others_have_as_many(votes, sentences):
+    ballots = {chosen("v", id): n for id, n in zip("abc", votes, strict=True)}
+    text = text_of("plurality", ballots, "Ann", "Bo", "Cy", seats=2)
+    assert sentences in text
+    assert ("The last seat" in text) == (votes[0] > votes[1])
+    assert ("the same number as" in text) == (votes[1] == votes[2])
