@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from ballot.files.lists.headings import email_qualifier, is_about_others, is_plain_name
-from ballot.files.lists.voter_files import belenios_voters, helios_voter, older_helios_voters
+from ballot.files.lists.voter_files import Voter, belenios_voters, helios_voter, older_helios_voters
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key
 from ballot.files.sheets.sheet import read_sheets
@@ -330,7 +330,8 @@ def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]], by
         cells = (dict(zip((EMAIL, NAME, WEIGHT), voter, strict=True)) for voter in weighted)
         lines = (line for line, _, _ in rows)
         return People(file, (EMAIL, NAME, WEIGHT), tuple(map(PersonRow, lines, cells)))
-    of_helios = older_helios_voters(table) or [*map(helios_voter, table)]
+    of_helios: Sequence[Voter | None] = older_helios_voters(table) or ()
+    of_helios = of_helios or [helios_voter(row) for row in table]
     problems, people = Problems(file), list[PersonRow]()
     for (line, given, _), voter in zip(rows, of_helios, strict=True):
         text = _TWICE.sub(r"<\1>", given).replace("mailto:", "")
