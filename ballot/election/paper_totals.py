@@ -6,6 +6,8 @@ the export, and nothing turns them into ballots.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec.structs import replace
 
 from ballot.election import messages as m
@@ -61,3 +63,21 @@ def totals_problem(definition: m.Definition, totals: m.Totals) -> str | None:
         text = later("there are fewer votes ({votes}) than valid ballots ({ballots})")
         return Phrase(text, votes=marks, ballots=totals.ballots)
     return None
+
+
+def is_exact_without(totals: m.Totals, limit: int, gone: Collection[str]) -> bool:
+    """Returns whether the totals show how many of their ballots are blank without some candidates.
+
+    A ballot has at most `limit` marks. The votes of the other candidates are always known, but
+    their percentages depend on the blank ballots.
+    """
+    left = [votes for id, votes in totals.votes if id not in gone]
+    lost = [votes for id, votes in totals.votes if id in gone]
+    fewest_blank = max(totals.ballots - sum(left), 0)
+    # More blank ballots are possible if one more is. Each needs a lost mark, and the valid ballots
+    # must have room for all other marks.
+    blank = fewest_blank + 1
+    valid = totals.ballots - blank
+    marks_on_blank = min(sum(min(votes, blank) for votes in lost), blank * limit)
+    marks_on_valid = sum(left) + sum(lost) - marks_on_blank
+    return sum(lost) < blank or valid < max(left, default=0) or marks_on_valid > valid * limit

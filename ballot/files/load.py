@@ -80,14 +80,19 @@ def load_election(
         return with_withdrawals(folder, withdrawn)
     if not where.exists():
         raise FileError(where, None, f"file not found; expected {FORMATS}")
+    if first_bytes(where).startswith(WORKBOOKS[0]):
+        from ballot.files.export.archive import has_election, load_archive
+
+        if has_election(where):
+            return with_withdrawals(load_archive(where, method=method, seats=seats), withdrawn)
     data: Dataset
     if name := _format(where):
-        from ballot.files.formats.rankings import ranked_dataset
+        from ballot.files.formats.rankings import ranked_dataset, standing
 
         module = importlib.import_module(f"ballot.files.formats.{name}")
         notes: list[str] = []
         given = getattr(module, f"load_{name}")(where, notes)
-        given.withdrawn |= {*withdrawn_ids(where, given.names, withdrawn)}
+        given.withdrawn |= {*withdrawn_ids(where, given.names, standing(given), withdrawn)}
         data = ranked_dataset(where, given, notes, method=method, seats=seats)
     else:
         if told in (None, ReadOptions()):  # else somebody has said how to count it

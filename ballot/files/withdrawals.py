@@ -9,6 +9,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ballot.election.candidates import with_names, withdrawal_problem
+from ballot.election.messages import Candidate
+from ballot.election.short_names import short_names
 from ballot.election.validation import NAME_CHARS_MAX
 from ballot.files.dataset import Dataset
 from ballot.files.name_finder import NameFinder
@@ -16,13 +18,31 @@ from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key
 
 
-def withdrawn_ids(file: Path, names: Mapping[str, str], withdrawn: Sequence[str]) -> list[str]:
-    """Returns the id of each withdrawn candidate. `names` has all names by id. Raises FileError."""
+def printed_as(given: str, standing: Mapping[str, Candidate]) -> list[str]:
+    """Returns the keys of the candidates whom a result prints under this name."""
+    printed = {
+        id: {key(name.full), key(name.short), key(f"{name.full} ({name.party})")}
+        for id, name in short_names([*standing.values()]).items()
+    }
+    return [own_key for own_key, each in standing.items() if key(given) in printed[each.id]]
+
+
+def withdrawn_ids(
+    file: Path,
+    names: Mapping[str, str],
+    standing: Mapping[str, Candidate],
+    withdrawn: Sequence[str],
+) -> list[str]:
+    """Returns the id of each withdrawn candidate. Raises FileError.
+
+    `names` has all names by id, and `standing` those candidates whom the result has so far.
+    """
     ids = []
     finder = NameFinder((name, id) for id, name in names.items())
     for given in withdrawn:
         found = [id for id in names if key(given) in (key(names[id]), key(f"{names[id]} ({id})"))]
-        found = found or [id for id in names if id == given] or finder.find(given)
+        found = found or [id for id in names if id == given]
+        found = found or printed_as(given, standing) or finder.find(given)
         shown = given[:NAME_CHARS_MAX]
         if not found:
             like = get_close_matches(shown, [*names.values()], n=1)
@@ -39,7 +59,15 @@ def with_withdrawals(data: Dataset, withdrawn: Sequence[str]) -> Dataset:
     """Returns the election of a folder as if its officers had entered these withdrawals."""
     changes = data.inputs.changes
     names = {one.id: one.name for one in with_names(data.definition, changes).contest.candidates}
-    for id in withdrawn_ids(data.path, names, withdrawn):
+    standing = {one.id: one for one in data.present.contest.candidates}
+    return without_candidates(data, withdrawn_ids(data.path, names, standing, withdrawn))
+
+
+def without_candidates(data: Dataset, ids: Sequence[str]) -> Dataset:
+    """Like `with_withdrawals`, but takes the ids of the candidates. Raises FileError."""
+    changes = data.inputs.changes
+    names = {one.id: one.name for one in with_names(data.definition, changes).contest.candidates}
+    for id in ids:
         if id in changes.withdrawn:
             continue
         if problem := withdrawal_problem(data.definition, changes, id):

@@ -10,15 +10,10 @@ from functools import lru_cache
 
 import msgspec
 
-from ballot.election.messages import Candidate, Contest, Definition
+from ballot.election.messages import Contest, Definition
+from ballot.election.short_names import SHORT_CHARS_MAX, Name, alike, cut, short_names  # noqa: F401
 from ballot.election.validation import motion_answers
 from ballot.i18n.language import current, later, say
-
-SHORT_CHARS_MAX = 40
-"""Longer names are cut in sentences and diagrams. Tables always have the full name."""
-
-PARTY_CHARS_MAX = 30
-"""A longer party does not fit behind a name in a sentence."""
 
 CONTESTS_KEPT_MAX = 100
 """Their names are kept: those of 1,000 candidates need 30 ms, and each ballot page has them."""
@@ -46,50 +41,20 @@ NOBODY = later("None of these")
 """The candidate that wins if nobody should."""
 
 
-class Name(msgspec.Struct, frozen=True):
-    """The name of a candidate. `party` can come from a name such as "Bob Kiss (Progressive)"."""
-
-    full: str
-    short: str
-    party: str = ""
-
-
 @lru_cache(CONTESTS_KEPT_MAX)
 def candidate_names(contest: Contest) -> Mapping[str, Name]:
-    """Returns the name of each candidate by its id.
-
-    All short names differ. Candidates of the same name get their party, as in "Ann Ames (Greens)",
-    or their number on the ballot paper, as in "Ann Ames (no. 2)".
-    """
-    candidates = contest.candidates
-    split = [_split(c) for c in candidates]
-    uses = Counter(_alike(name) for name, _ in split)
-    split = [
-        (name, party) if uses[_alike(name)] == 1 else (c.name, c.party or "")
-        for c, (name, party) in zip(candidates, split, strict=True)
-    ]
-    uses = Counter(_alike(name) for name, _ in split)
-    short = [_cut(name, SHORT_CHARS_MAX) for name, _ in split]
-    short_uses = Counter(map(_alike, short))
-    members = Counter((_alike(name), party) for name, (_, party) in zip(short, split, strict=True))
-    names: dict[str, Name] = {}
-    for i, (candidate, (name, party)) in enumerate(zip(candidates, split, strict=True)):
-        full, brief = name, short[i]
-        if short_uses[_alike(brief)] > 1:
-            by_party = 0 < len(party) <= PARTY_CHARS_MAX and members[_alike(brief), party] == 1
-            mark = f" ({party})" if by_party else f" (no. {_number(candidate, i + 1)})"
-            brief += mark
-            if uses[_alike(full)] > 1 and not by_party:  # else the party stands beside it
-                full += mark
-        names[candidate.id] = Name(visible(full), visible(brief), visible(party))
-    return names
+    """Returns the name of each candidate by its id: see `short_names` and `visible`."""
+    return {
+        id: Name(visible(name.full), visible(name.short), visible(name.party))
+        for id, name in short_names(contest.candidates).items()
+    }
 
 
 def question_titles(questions: Mapping[str, Definition]) -> dict[str, str]:
     """Returns the title of each question by its key. Equal ones get their number on the paper."""
-    uses = Counter(_alike(each.title) for each in questions.values())
+    uses = Counter(alike(each.title) for each in questions.values())
     return {
-        key: visible(each.title if uses[_alike(each.title)] == 1 else f"{each.title} ({number})")
+        key: visible(each.title if uses[alike(each.title)] == 1 else f"{each.title} ({number})")
         for number, (key, each) in enumerate(questions.items(), start=1)
     }
 
@@ -124,33 +89,10 @@ def with_usual_answers(definition: Definition) -> Definition:
     return msgspec.structs.replace(definition, contest=contest)
 
 
-def _alike(name: str) -> str:
-    """Returns what is equal for names that readers take for the same."""
-    return " ".join(unicodedata.normalize("NFKC", name).casefold().split())
-
-
-def _number(candidate: Candidate, place: int) -> str:
-    """Returns the number of a candidate: that in an id such as "Ann Ames (2)", else the place."""
-    number = candidate.id.removeprefix(f"{candidate.name} (").removesuffix(")")
-    return number if number.isdecimal() and number != candidate.id else str(place)
-
-
-def _split(candidate: Candidate) -> tuple[str, str]:
-    """Separates a party in brackets from the name."""
-    name, bracket, party = candidate.name.partition(" (")
-    if candidate.party or not bracket or not name or not party.endswith(")"):
-        return candidate.name, candidate.party or ""
-    return name, party[:-1]
-
-
 def shorten(text: str, limit: int) -> str:
     """Returns visible text of at most `limit` characters, with an ellipsis if it was cut."""
     text = text.removeprefix(ISOLATE).removesuffix(END_ISOLATE)
-    return visible(_cut(text, limit))
-
-
-def _cut(text: str, limit: int) -> str:
-    return text if len(text) <= limit else text[: limit - 1].rstrip() + "…"
+    return visible(cut(text, limit))
 
 
 def text_width(text: str) -> float:

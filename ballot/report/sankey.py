@@ -21,10 +21,11 @@ from itertools import pairwise
 import msgspec
 
 from ballot.election.counting.result import Result, Round, Votes
+from ballot.election.short_names import Name
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import number
 from ballot.i18n.rounding import in_tenths
-from ballot.report.names import Name, fit, text_width
+from ballot.report.names import fit, text_width
 from ballot.report.rounds import round_name, standing
 
 NAMED_MAX = 8

@@ -10,10 +10,11 @@ import msgspec
 
 from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.messages import Definition
+from ballot.election.short_names import Name
 from ballot.files.sheets.cells import without_formulas
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import exact, percent
-from ballot.report.names import Name, printable
+from ballot.report.names import printable
 from ballot.report.rounds import percent_base, round_name, standing
 
 ROW_CHARS = 76

@@ -45,6 +45,7 @@ from ballot.web.office import (
     mail_pages,
     members_page,
     paper_ballots_page,
+    recount_page,
     vote_page,
 )
 from ballot.web.office.context import Office, Visit, checked_visit
@@ -76,7 +77,7 @@ PUBLIC_ROUTES = (*page_routes.ROUTES, *api_routes.ROUTES, *vote_routes.ROUTES, h
 OFFICE_ROUTES = (
     *(*home.ROUTES, *draft_page.ROUTES, *members_page.ROUTES, *vote_page.ROUTES),
     *(*mail_pages.ROUTES, *backup_page.ROUTES, *count_page.ROUTES, *paper_ballots_page.ROUTES),
-    *downloads.ROUTES,
+    *(*downloads.ROUTES, *recount_page.ROUTES),
 )
 TEMPLATES = (MAP_TEMPLATES, OFFICE_TEMPLATES, PUBLIC_TEMPLATES, VOTING_TEMPLATES)
 """Of all packages with pages. The guard allows their style sheets and scripts."""

@@ -43,6 +43,7 @@ from ballot.files.tables.overvotes import with_overvote
 from ballot.files.tables.questions import ReadOptions
 from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
 from ballot.files.tables.shapes import SHAPES
+from ballot.files.withdrawals import printed_as
 from ballot.i18n.numbers import count
 
 EXPECTED: dict[m.BallotKind, str] = {
@@ -232,8 +233,9 @@ class TableBallots:
         # Extra choices were dropped before all names were known, so only by the exact spelling.
         if not self.has_extra_choices:
             finder = NameFinder(self._names.items())
-            for name in names:
-                if gone[name] is None and len(found := finder.find(name)) == 1:
+            standing = {id: m.Candidate(id, id) for id in self._ids}
+            for name in (name for name in names if gone[name] is None):
+                if len(found := printed_as(name, standing) or finder.find(name)) == 1:
                     gone[name] = found[0]
         if unknown := [name for name, candidate in gone.items() if candidate is None]:
             problem = f"there is no candidate named {unknown[0][:NAME_CHARS_MAX]!r}"

@@ -138,10 +138,11 @@ def _result(data: Dataset, name: str) -> str:
     definition = data.definition
     if definition.title in ("", data.path.name):  # the file has no title
         definition = msgspec.structs.replace(definition, title=name)
-    result = counted(msgspec.structs.replace(data, definition=definition))
+    data = msgspec.structs.replace(data, definition=definition)
+    result = counted(data)
     return render_part(
         ResultPage(
-            definition=definition, result=result, status="counted", eligible=data.inputs.eligible
+            definition=data.present, result=result, status="counted", eligible=data.inputs.eligible
         )
     )
 

@@ -20,6 +20,7 @@ from ballot.report.names import question_titles
 from ballot.report.sentences import answer, result_status
 from ballot.report.stages import AFTER_CLOSE
 from ballot.web.base.access import NAMES_DELETED, VOTE_PATH
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
 from ballot.web.office.context import Visit
 from ballot.web.office.exact_results import ExactResults
@@ -72,13 +73,19 @@ async def export_file(
     visit: NamedDependency[Visit], exact: NamedDependency[ExactResults], number: FromPath[int]
 ) -> Response[Any]:
     """Returns a question for `ballot verify`, also of a vote by share, where others get none."""
-    key = next(iter([*visit.vote.sealed][number - 1 : number]), "") if number > 0 else ""
-    if (known := visit.office.reader.election(key)) is None:
-        raise NotFoundException(say("This vote has no such question."))
+    known = known_question(visit, number)
     # This process can have no key, so it asks the own site, too.
     sites = OtherSites("", visit.office.sites, visit.office.reader.installation)
     content = await exact.file(known, "export.zip", sites)
-    return download(content, f"{key}.zip", "application/zip", NO_CACHE)
+    return download(content, f"{known.key}.zip", "application/zip", NO_CACHE)
+
+
+def known_question(visit: Visit, number: int) -> KnownElection:
+    """Returns a question of this vote by its number, from 1. Raises NotFoundException."""
+    key = next(iter([*visit.vote.sealed][number - 1 : number]), "") if number > 0 else ""
+    if (known := visit.office.reader.election(key)) is None:
+        raise NotFoundException(say("This vote has no such question."))
+    return known
 
 
 async def _participants(visit: Visit) -> tuple[list[str], list[str]]:

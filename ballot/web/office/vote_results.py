@@ -10,6 +10,8 @@ import msgspec
 from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
+from ballot.election.paper_totals import allows_totals
+from ballot.election.recount import offered
 from ballot.i18n.language import say
 from ballot.office.database import StoredVote
 from ballot.report.names import candidate_names, question_titles, with_usual_answers
@@ -48,6 +50,7 @@ class QuestionResult(msgspec.Struct, frozen=True):
     ties: tuple[OpenTie, ...] = ()
     is_motion: bool = False
     warning: str = ""
+    has_recount: bool = False
 
     @property
     def needs_attention(self) -> bool:
@@ -74,6 +77,7 @@ async def vote_results(
         signed = counted.result
         result = corrected(definition, signed) or signed
         status = result_status(known.stats.status)
+        totals = counted.totals if allows_totals(known.sealed) else None
         return QuestionResult(
             key,
             title,
@@ -83,6 +87,7 @@ async def vote_results(
             ties=tuple(_ties(definition, result)) if status == "closed" else (),
             is_motion=definition.contest.method == "motion",
             warning=counts.warning(known),
+            has_recount=any(offered(known.sealed, known.stats.candidates, totals)),
         )
 
     titles = question_titles(vote.sealed)

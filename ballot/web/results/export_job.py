@@ -1,4 +1,4 @@
-"""The job that makes a file with the ballots of an election."""
+"""The jobs that make a file with the ballots of an election, or count these ballots again."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election.candidates import present, without
+from ballot.election.counting.result import Result
 from ballot.election.rules import ballots_counted
+from ballot.files.dataset import counted
 from ballot.files.export.folder import encoded
 from ballot.files.export.opening_proof import opening_proof
 from ballot.files.export.voter_lines import encode_voters, voter_lines
 from ballot.files.formats.writers import ballots_blt, ballots_csv
+from ballot.files.withdrawals import without_candidates
 from ballot.report.names import candidate_names, printable
 from ballot.web.audit.audited_log import AuditedLog
 from ballot.web.audit.signatures import SignedCount, SignedCounts
@@ -41,14 +44,7 @@ def ballot_file(
     The result must have this `hash`. An export also has the `counts` of all communities, or
     says that a single server has counted `alone`, and it has the `restores` of the own count.
     """
-    result, found = result_of_log(log)
-    if found != hash:
-        raise JobError("the result has just changed; try again")
-    ballots = ballots_counted(log.election)
-    if len(ballots) > DIFFERENT_MAX:
-        raise JobError(
-            f"there are more than {DIFFERENT_MAX:,} different ballots; use `ballot export`"
-        )
+    result = exportable_result(log, hash)
     if file == "export.zip":
         files = encoded(log.exported(Path(), log.copy.key))
         signed = SignedCounts(result, counts, alone=alone or msgspec.UNSET, restores=restores)
@@ -57,12 +53,30 @@ def ballot_file(
             signed = replace(signed, opening=opening_proof(log.box))
         files["counts.json"] = msgspec.json.encode(signed)
         return zipped(files, int(time.time()))
-    changes = log.election.candidates
+    ballots, changes = ballots_counted(log.election), log.election.candidates
     definition = present(log.definition, changes)
     pairs = tuple((n, without(choice, changes.withdrawn)) for choice, n in ballots.items())
     names = {id: printable(name.full) for id, name in candidate_names(definition.contest).items()}
     write = ballots_csv if file == "ballots.csv" else ballots_blt
     return write(definition, pairs, names).encode()
+
+
+def exportable_result(log: AuditedLog, hash: str) -> Result:
+    """Returns the result, which must have this `hash`. Raises JobError if there is no export."""
+    result, found = result_of_log(log)
+    if found != hash:
+        raise JobError("the result has just changed; try again")
+    if len(ballots_counted(log.election)) > DIFFERENT_MAX:
+        raise JobError(
+            f"there are more than {DIFFERENT_MAX:,} different ballots; use `ballot export`"
+        )
+    return result
+
+
+def recount(log: AuditedLog, hash: str, gone: tuple[str, ...]) -> tuple[Result, Result]:
+    """Returns the result with this `hash`, and that of its export without some candidates."""
+    signed = exportable_result(log, hash)
+    return signed, counted(without_candidates(log.exported(Path(), log.copy.key), gone))
 
 
 def zipped(files: dict[str, bytes], at: int) -> bytes:

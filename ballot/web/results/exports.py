@@ -48,7 +48,7 @@ class Exports:
         An export contains the counts of this site and of the `others`.
         """
         result, counts = await self._result(known), {}
-        if result.has_totals and file != "export.zip":
+        if result.totals and file != "export.zip":
             # A table would have to make up ballots, or be recounted to a wrong result.
             raise NoResult(
                 "The paper ballots were entered as totals, so there is no table of all ballots. "

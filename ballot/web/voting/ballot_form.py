@@ -14,6 +14,7 @@ import msgspec
 
 from ballot.election import messages as m
 from ballot.election.scores import choice_to_scores
+from ballot.election.short_names import Name
 from ballot.election.validation import (
     KIND_OF_METHOD,
     choice_problem,
@@ -24,7 +25,7 @@ from ballot.i18n.language import current, later, say
 from ballot.i18n.numbers import whole_number
 from ballot.office.draft.form import is_link, wording_of
 from ballot.report.conditions import conditions
-from ballot.report.names import Name, candidate_names, visible
+from ballot.report.names import candidate_names, visible
 from ballot.web.voting import voter_texts as texts
 
 if TYPE_CHECKING:  # jobs use this module, and load no web framework

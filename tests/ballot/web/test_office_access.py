@@ -49,6 +49,7 @@ OF_VOTE = {
     ("POST", f"{VOTE}/paper"): ({"action": "save"},),
     ("GET", f"{VOTE}/preview"): ANY,
     ("POST", f"{VOTE}/preview"): ANY,
+    ("GET", f"{VOTE}/recount/{{number:int}}"): ({}, {"without": "1"}),
     ("GET", f"{VOTE}/slips"): ANY,
     ("POST", f"{VOTE}/slips"): ({"action": "find"},),
     ("POST", "/office/outbox"): ({"key": KEY},),

@@ -24,6 +24,10 @@ document.addEventListener("submit", event => {
   setTimeout(() => event.target.querySelectorAll("button").forEach(button => button.disabled = true));
 });
 addEventListener("pageshow", () => document.querySelectorAll("button").forEach(button => button.disabled = false));
+for (const button of document.querySelectorAll("[data-print]")) {
+  button.hidden = false;
+  button.addEventListener("click", () => print());
+}
 addEventListener("hashchange", signIn);
 signIn();
 // The server may stand in another time zone than the officer.

@@ -99,7 +99,8 @@ def test_a_later_officer_gets_only_the_result_and_the_questions(board, is_archiv
 def test_all_other_routes_say_that_the_names_are_deleted(board):
     archive(board)
     before = everything(board)
-    kept = {("GET", VOTE + path) for path in ("", "/minutes", "/export/{number:int}")}
+    paths = "", "/minutes", "/export/{number:int}", "/recount/{number:int}"
+    kept = {("GET", VOTE + path) for path in paths}
     others = {route: forms for route, forms in OF_VOTE.items() if route not in kept}
     for route, answer in answers(board, "Ann", others):
         assert answer.status_code == 404, route

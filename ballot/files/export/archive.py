@@ -1,0 +1,90 @@
+"""Reads export.zip, which sites serve: the folder of an election, and the signed counts."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from zipfile import BadZipFile, ZipFile
+
+from msgspec.structs import replace
+
+from ballot.files.dataset import Dataset
+from ballot.files.export.folder import MEMBERS, load
+from ballot.files.reading import (
+    BLOCK_BYTES,
+    FILE_BYTES_MAX,
+    RATIO_FREE_BYTES,
+    RATIO_MAX,
+    FileError,
+    first_bytes,
+)
+from ballot.i18n.numbers import listing
+
+BALLOTS = "ballots.jsonl"
+FILES = (BALLOTS, "counts.json", "election.json")
+FILES_MAX = len(FILES) + 1
+VOTERS = "voters.jsonl"
+"""Only secret votes have this file."""
+
+_FIRST_NAME = slice(30, 100)
+"""Where a zip file has the name of the first file in it."""
+
+
+def has_election(file: Path) -> bool:
+    """Returns whether a zip file has an election, and is no workbook. Raises FileError."""
+    if file.is_file():  # a pipe can be read only once
+        try:
+            with ZipFile(file) as zip:
+                return any(Path(name).name == "election.json" for name in zip.namelist())
+        except (BadZipFile, NotImplementedError, ValueError):
+            pass  # a download that was cut off still has its beginning
+    return first_bytes(file)[_FIRST_NAME].startswith(tuple(name.encode() for name in FILES))
+
+
+def load_archive(file: Path, *, method: str | None = None, seats: int | None = None) -> Dataset:
+    """Reads an export as `load` reads its folder. It checks no signature. Raises FileError."""
+    with unpacked(file, advice="; unpack it, and count its folder") as folder:
+        data = load(folder, method=method, seats=seats, by_precinct=False)
+    notes = tuple(note.replace(str(folder), str(file)) for note in data.notes)
+    return replace(data, path=file, notes=notes)
+
+
+@contextmanager
+def unpacked(file: Path, advice: str = "") -> Iterator[Path]:
+    """Yields a temporary folder with the files of an export. Raises FileError.
+
+    `advice` ends the error about a zip file that has other files.
+    """
+    with TemporaryDirectory(prefix="ballot-") as folder:
+        _unpack(file, Path(folder), advice)
+        try:
+            yield Path(folder)
+        except FileError as error:  # people know the name of their file, not of the folder
+            problem = error.problem.replace(folder, str(file))
+            raise FileError(file / error.file.name, error.line, problem) from None
+
+
+def _unpack(file: Path, folder: Path, advice: str) -> None:
+    """Writes the files of an export to a folder. Raises FileError."""
+    if not file.is_file():
+        raise FileError(file, None, "file not found; expected the export.zip of an election")
+    try:
+        size_max = min(FILE_BYTES_MAX, max(RATIO_FREE_BYTES, file.stat().st_size * RATIO_MAX))
+        with ZipFile(file) as zip:
+            if {*zip.namelist()} - {VOTERS, MEMBERS} != {*FILES} or len(zip.namelist()) > FILES_MAX:
+                problem = f"is not an export: an export must contain {listing(FILES)}"
+                raise FileError(file, None, problem + advice)
+            for name in zip.namelist():
+                if (folder / name).exists():  # another program might show the unchecked one
+                    raise FileError(file, None, f"contains {name} twice; download it again")
+                with zip.open(name) as packed, (folder / name).open("wb") as new:
+                    while block := packed.read(BLOCK_BYTES):
+                        size_max -= new.write(block)
+                        if size_max < 0:
+                            raise FileError(file / name, None, "is too large when unpacked")
+    except (BadZipFile, EOFError, zlib.error, NotImplementedError, RuntimeError) as error:
+        problem = f"is damaged or is not a zip file: {error}; download it again"
+        raise FileError(file, None, problem) from None
