@@ -378,8 +378,8 @@ VALUE_OR_JOIN = re.compile(
 def test_quoted_messages_are_in_the_source_of_ballot_verify() -> None:
     source = "\n".join(
         node.value
-        for name in ("verify.py", "verify_restores.py", "verify_secrets.py")
-        for node in ast.walk(ast.parse((ROOT / "ballot/cli" / name).read_text("utf-8")))
+        for file in (*ROOT.glob("ballot/cli/verify*.py"), ROOT / "ballot/files/export/archive.py")
+        for node in ast.walk(ast.parse(file.read_text("utf-8")))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     )
     page = "docs/elections/verify-a-result.md"
