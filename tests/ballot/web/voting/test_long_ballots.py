@@ -91,7 +91,7 @@ def test_one_mark_too_many_keeps_the_question_in_sight(monkeypatch, phone, is_se
     site = test_secret_page.Site() if is_secret else Answers()
     site.method = "approval"
     phone.route("**/*", site)
-    phone.goto(f"{ADDRESS}#{CODE}" if has_link else ADDRESS)
+    phone.goto(f"{ADDRESS}#{CODE}" if has_link else f"{ADDRESS}#cut-off")
     if has_link:
         expect(phone.locator(".present")).not_to_be_empty()
     else:
