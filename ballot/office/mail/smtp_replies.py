@@ -40,6 +40,9 @@ _CODES: dict[str, Culprit] = {
 }
 """The first one with which an enhanced code begins. Those with 7 are in `culprit_of`."""
 
+_CATCH_ALL = ("3.0", "5.0")
+"""These mean "other or undefined". Outlook and sendmail use them for unknown addresses."""
+
 _NO_WORDS = re.compile(r"(?<!\S)\S*(?:@|://)\S*")
 """Addresses and links. An answer about login@club.example says nothing about a login."""
 _BUSY = re.compile(r"gr[ae]y ?list|receiving (mail|too)|receive (limit|quota)")
@@ -60,7 +63,7 @@ _SENDER = re.compile(
 _FULL = re.compile(r"quota|mailbox( is)? full|insufficient .*storage")
 _UNKNOWN = re.compile(
     r"(user|recipient|mailbox|address|account)\b.*\b(unknown|not found|unavailable|not exist)"
-    r"|(unknown|no such|invalid) (user|recipient|mailbox|address)|unrouteable address"
+    r"|(unknown|no such|invalid) (e-?mail )?(user|recipient|mailbox|address)|unrouteable address"
 )
 
 
@@ -80,6 +83,8 @@ def culprit_of(command: Command, code: int, text: str) -> Culprit:
         return "sender"
     if code < 500:
         return "later"
+    if command == "RCPT" and detail in _CATCH_ALL and names_address(text):
+        return "address"
     if by_code := _culprit_of_code(detail):
         return by_code
     if _FULL.search(words):

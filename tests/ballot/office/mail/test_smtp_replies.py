@@ -34,6 +34,14 @@ from ballot.office.mail.smtp_replies import common_words, culprit_of, is_certain
         ("DATA", "550 5.7.60 SMTP; Client does not have permissions to send as this", "sender"),
         ("DATA", "550 5.4.1 Recipient address rejected: Access denied", "address"),
         ("DATA", "554 5.6.0 Corrupt message content", "mail"),
+        # Outlook and sendmail use catch-all codes for unknown addresses, and for other things
+        ("RCPT", "550 5.5.0 Requested action not taken: mailbox unavailable", "address"),
+        ("RCPT", "553 5.3.0 <a@b.example>... No such user here", "address"),
+        ("RCPT", "553 5.3.0 <a@b.example>... Unknown E-Mail Address", "address"),
+        ("RCPT", "553 5.3.0 <a@b.example>... Sender address unknown", "sender"),
+        ("RCPT", "553 5.3.0 <a@b.example>... Rejected", "sender"),
+        ("RCPT", "451 4.3.0 Mailbox unavailable", "later"),
+        ("DATA", "550 5.5.0 Mailbox unavailable", "sender"),
         # Limits of providers, with codes that mean something else
         ("DATA", "550 5.4.5 Daily user sending quota exceeded. j37sm51 - gsmtp", "sender"),
         ("DATA", "550 5.4.5 Heute nicht mehr", "sender"),
