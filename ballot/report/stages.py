@@ -203,6 +203,15 @@ _OPENING_ALONE = msgspec.structs.replace(
     STAGES["opening"], public=_SERVER_OPENS, ballot=_SERVER_OPENS, untimed=_SERVER_OPENS
 )
 
+COUNTING_MS = 600_000
+"""After the close, until pages no longer say that the ballots are being counted.
+
+A site counts again to show a result, for example after a restart, which can be years later.
+"""
+RELOADING = msgspec.structs.replace(
+    _COUNTED, public=later("The result is being loaded."), passes=True
+)
+
 _NAMES: dict[Status, Name] = {"closed": "counted", "certified": "final", "voided": "void"}
 
 
@@ -212,12 +221,14 @@ def stage_of(
     closes: int = 0,
     planned: int = 0,
     is_counted: bool = True,
+    closed_ms: int = 0,
     awaits_paper_ballots: bool = False,
 ) -> Stage:
     """Returns the stage of an election.
 
     - closes, planned: when it closes by itself, now and as it was sealed; 0 without a schedule
     - is_counted: whether the site has a result with all ballots
+    - closed_ms: how long ago it has closed
     - awaits_paper_ballots: whether voting is over, but ballots on paper are missing
     """
     if awaits_paper_ballots:
@@ -227,7 +238,7 @@ def stage_of(
     if status == "certified" and not is_counted:
         return STAGES["loading"]
     if status == "closed" and not is_counted:
-        return STAGES["counting"]
+        return RELOADING if closed_ms > COUNTING_MS else STAGES["counting"]
     if status == "opening" and current_installation().alone:
         return _OPENING_ALONE
     return STAGES[_NAMES.get(status, status)]  # type: ignore[arg-type]

@@ -16,7 +16,7 @@ from ballot.report.history import Line
 from ballot.report.html import Site
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.sentences import answer, rule_sentences
-from ballot.report.stages import STAGES, Group, Stage
+from ballot.report.stages import RELOADING, STAGES, Group, Stage
 from ballot.web.base.api_types import CopyInfo, ElectionDetails, ElectionInfo, Turnout
 from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.public import TEMPLATES
@@ -42,7 +42,7 @@ class Listed(msgspec.Struct, frozen=True):
     @property
     def placeholder(self) -> str:
         """The text in place of a final result that the site does not have yet."""
-        return say(self.stage.public) if self.stage is STAGES["loading"] else ""
+        return say(self.stage.public) if self.stage in (STAGES["loading"], RELOADING) else ""
 
     @property
     def url(self) -> str:

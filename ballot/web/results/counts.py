@@ -18,7 +18,7 @@ from ballot.report.names import with_usual_answers
 from ballot.report.opening_status import lost_key_notice
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
-from ballot.report.stages import AFTER_CLOSE, STAGES, stage_of
+from ballot.report.stages import AFTER_CLOSE, RELOADING, STAGES, stage_of
 from ballot.web.audit.log_jobs import Audits, run_nearest
 from ballot.web.audit.own_clock import RECHECK_SECONDS, seconds_early
 from ballot.web.audit.signatures import SignedCount, Signer
@@ -58,9 +58,11 @@ AGAIN_SECONDS = 10.0
 class StillCounting(CountError):
     """The count takes longer than a request waits."""
 
-    def __init__(self, status: Status) -> None:
+    def __init__(self, status: Status, *, is_reloading: bool = False) -> None:
         if status == "certified":
             super().__init__(say(STAGES["loading"].public))
+        elif is_reloading:
+            super().__init__(say(RELOADING.public))
         else:
             super().__init__(say("The ballots are being counted; try again in a minute."))
 
@@ -134,7 +136,8 @@ class Counts:
         except TimeoutError:
             if kept is not None:
                 return kept.result  # such as that before an officer declared it final
-            raise StillCounting(known.stats.status) from None
+            is_reloading = known.stage(is_counted=False) is RELOADING
+            raise StillCounting(known.stats.status, is_reloading=is_reloading) from None
 
     async def pages(self, known: KnownElection, published: Counted) -> ResultPages:
         """Returns the pages of a result in the language of the reader.

@@ -95,6 +95,11 @@ LISTS: dict[Name, tuple[str, str]] = {
 }
 
 
+@pytest.fixture(autouse=True)
+def _at_the_close(monkeypatch) -> None:
+    monkeypatch.setattr("ballot.web.base.cluster_reader.now_ms", lambda: CLOSED)
+
+
 def known(stage: Name) -> KnownElection:
     times = {"opens": OPENS, "closes": CLOSES, "time_zone": "UTC"}
     paper = Paper("lake/board", ("lake/board",), 1, b"")

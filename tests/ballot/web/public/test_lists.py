@@ -225,3 +225,16 @@ def test_a_final_result_stays_final_on_a_busy_site(site: Site, client: Any, monk
     assert "being loaded" in page and "being counted" not in page
     with pytest.raises(CountError, match="The result is final"):
         asyncio.run(Counts(site.reader, Signer("MI")).result(site.elections[0]))
+
+
+@pytest.mark.long
+def test_a_vote_that_closed_long_ago_is_not_being_counted(site: Site, client: Any, monkeypatch):
+    site.elections = [known("lake/boat", "closed", closed_at=1_600_000_000_000)]
+    monkeypatch.setattr(jobs, "run", lambda *args, **options: asyncio.Event().wait())
+    monkeypatch.setattr("ballot.web.results.counts.page_timeout", lambda: asyncio.timeout(0))
+    monkeypatch.setattr("ballot.web.results.counts.ANSWER_SECONDS_MAX", 0)
+    page = client.get("/").text
+    assert 'missing">Voting has closed' in page  # the page polls while something is missing
+    assert "being loaded" in page and "being counted" not in page
+    with pytest.raises(CountError, match="The result is being loaded"):
+        asyncio.run(Counts(site.reader, Signer("MI")).result(site.elections[0]))
