@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar, cast, get_args
 
@@ -184,6 +184,10 @@ class VoteState(msgspec.Struct, frozen=True):
         """The ids of the requests that wait at some question."""
         return {r.command_id.hex() for each in self.questions.values() for r in each.requests}
 
+    def ms_left(self, now: int) -> int:
+        """Returns the time until voting closes by itself, or 0 if it has closed or never will."""
+        return max(self.closes - now, 0) if self.status in NOT_CLOSED else 0
+
     def waits(self, kind: type[m.Command]) -> bool:
         """Returns whether a request of this kind waits at each question that can carry it out."""
         able = [q for q in self.questions.values() if q.status in STATUS_FOR.get(kind, ORDER)]
@@ -218,6 +222,11 @@ class VoteState(msgspec.Struct, frozen=True):
     def has_any_ballot(self, code: str) -> bool:
         """Returns whether there is a ballot for some question, also if it is on paper."""
         return any(self.ballots.get(code, {}).values())
+
+    def without_ballot(self, members: Iterable[Member]) -> Iterator[Member]:
+        """Yields those of these members who have no ballot for any question."""
+        voted = {code for code, ballots in self.ballots.items() if any(ballots.values())}
+        yield from (member for member in members if member.code not in voted)
 
     def from_browsers(self, key: str) -> int:
         """Returns how many ballots from browsers a question has."""
@@ -282,9 +291,9 @@ class OfficerActions:
     async def _status(
         self, key: str, codes: Sequence[str]
     ) -> tuple[OfficeStatus, list[bytes | None]]:
-        parts = []
+        parts, secrecy = [], self._vote.secrecy
         for start in range(0, max(1, len(codes)), CODES_MAX):
-            some = [_hash(code, self._vote.secrecy) for code in codes[start : start + CODES_MAX]]
+            some = [_hash(code, secrecy) for code in codes[start : start + CODES_MAX]]
             answer = await self._elections.office(key, some, timeout=SECONDS_MAX)
             if isinstance(answer, m.Refused):
                 if answer.reason == "not_authorized":

@@ -175,7 +175,7 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             mail=say(_MAILS.get(action.mail, action.mail)),
         ),
         asked=later("to send {mail} to {who}"),
-        done=later("{names} sent {mail} to {who}"),
+        done=later("{names} began sending {mail} to {who}"),
     ),
     m.SkipCommunity: ActionWords(
         request=lambda action, vote: say(

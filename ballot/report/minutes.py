@@ -74,14 +74,16 @@ def minutes(
     history: Sequence[Line],
     *,
     eligible: str = "",
+    unsent: Sequence[str] = (),
     proxies: Sequence[str] = (),
     about: str = "",
     voters: Sequence[str] = (),
 ) -> str:
     """Returns the HTML document, which needs no other file.
 
-    `eligible` says who could vote, and `proxies` who has voted for others. `about` is the text
-    about all questions. `voters` are the names of those who took part, if officers ask for them.
+    `eligible` says who could vote, `unsent` how many had no invitation, and `proxies` who has voted
+    for others. `about` is the text about all questions. `voters` are the names of those who took
+    part, if officers ask for them.
     """
     return TEMPLATES.fill(
         "minutes.html",
@@ -89,6 +91,7 @@ def minutes(
         questions=questions,
         history=history,
         eligible=eligible,
+        unsent=unsent,
         proxies=proxies,
         about=about,
         voters=voters,

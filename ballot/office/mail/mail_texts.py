@@ -132,7 +132,7 @@ TEMPLATES: dict[MailKind, Template] = {
     "proxy": _mail(
         later("{vote}: {proxy} will vote on your behalf"),
         later(
-            "{proxy} has been sent your link for “{vote}” and will vote on your behalf. You will "
+            "Your link for “{vote}” goes to {proxy}, who will vote on your behalf. You will "
             "receive an email once they have voted."
         ),
         later("If this is wrong, or if you would like to vote yourself, please tell us: {contact}"),

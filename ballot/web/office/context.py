@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import cached_property
 from typing import Any
@@ -15,12 +15,14 @@ from ballot.client import Elections, new_id
 from ballot.cluster.node import link_sites
 from ballot.election.messages import BackupMade, Holder, ReportDownload
 from ballot.i18n.language import language
-from ballot.office.actions import NoOfficer, OfficerActions
+from ballot.office.actions import NoOfficer, OfficerActions, VoteState
 from ballot.office.background import VoteWatcher, run_office
+from ballot.office.clock import now_ms
 from ballot.office.communities import holders
-from ballot.office.database import OfficeError, OfficeStore, StoredVote
+from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote
 from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
+from ballot.office.mail.unsent import UnsentNotice, unsent_notice
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.report.html import Site
 from ballot.web.base.access import OfficeAccess, SignedInOfficer, VoteSnapshot
@@ -124,6 +126,14 @@ class Visit:
     async def read_state(self) -> VoteSnapshot:
         """Returns what the writers say, and the members as they are now. Raises OfficeError."""
         return self._snapshot or await self.office.read_state(self.officer, self.vote)
+
+    def unsent(self, view: VoteState, members: Sequence[Member]) -> UnsentNotice:
+        """Returns what pages say about the members whose invitation has not been sent."""
+        now = now_ms()
+        mail, key = self.office.mail, self.vote.key
+        return unsent_notice(
+            self.store, mail, key, view.without_ballot(members), view.ms_left(now), now
+        )
 
     async def report_download(self, members: int, *, locked: bool = False) -> None:
         """Records that the officer gets the links of members. Raises OfficeError.

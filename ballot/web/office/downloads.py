@@ -13,6 +13,7 @@ from litestar.params import FromPath, FromQuery
 
 from ballot.i18n.language import say, say_count
 from ballot.office.draft.form import introduction_of, wording_of
+from ballot.office.mail.unsent import for_minutes
 from ballot.office.members.proxies import sentences
 from ballot.office.members.share_column import in_words
 from ballot.report.minutes import MinutesQuestion, minutes, question
@@ -60,6 +61,7 @@ async def minutes_file(
         found,
         history,
         eligible=eligible,
+        unsent=for_minutes(visit.store, vote),
         proxies=proxies,
         about=introduction_of(next(iter(vote.sealed.values()))),
         voters=participants if names else (),

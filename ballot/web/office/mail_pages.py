@@ -18,7 +18,7 @@ from ballot.i18n.language import language, languages, later, say, say_count
 from ballot.office.actions import VoteState
 from ballot.office.backup import server_backup_at
 from ballot.office.clock import now_ms
-from ballot.office.database import MailState, Member, OfficeError, StoredVote
+from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.mail import mailings
 from ballot.office.mail.mail_texts import (
     Template,
@@ -35,6 +35,7 @@ from ballot.office.mail.mail_texts import (
 from ballot.office.mail.mailings import Kind
 from ballot.office.mail.rate_limit import seconds_for
 from ballot.office.mail.smtp import members_of
+from ballot.office.mail.unsent import STATES, would_be_late
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
@@ -52,12 +53,6 @@ KINDS: dict[Kind, str] = {
     "invitation": later("Invitation"),
     "reminder": later("Reminder for those who have not voted"),
     "result": later("Result"),
-}
-STATES: dict[MailState, str] = {
-    "waiting": later("waiting"),
-    "sent": later("sent"),
-    "refused": later("refused"),
-    "outdated": later("outdated"),
 }
 
 
@@ -105,6 +100,8 @@ async def _page(
     chosen = mailings.receivers(kind, readers, mails, now_ms())
     number = len(new_mails(kind, vote, chosen, 0))
     tried = [mail for mail in mails if mail.state == "waiting" and mail.answer]
+    now, unsent = now_ms(), visit.unsent(view, members)
+    is_late = would_be_late(store, office.mail, kind, number, view.ms_left(now), now)
     return visit.page(
         "office_mail.html",
         view=view,
@@ -121,6 +118,8 @@ async def _page(
         has_server=office.mail is not None,
         per_hour=office.mail.per_hour if office.mail else 0,
         needed=_needed(office, number),
+        unsent=unsent,
+        is_late=is_late and kind in _kinds(view),
         mail_problem=max(tried, key=lambda mail: mail.at).answer if tried else "",
         needs_backup=_needs_backup(visit),
         never_saved=office.reader.installation.alone and not server_backup_at(store.file.parent),

@@ -7,6 +7,7 @@ import csv
 import io
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from ballot.office.actions import LOOK_AGAIN, VoteState, mark
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import limit_of
 from ballot.office.mail.mail_texts import can_get, language_for, link_of
+from ballot.office.mail.unsent import notice_of
 from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.duplicates import added_twice
 from ballot.office.members.proxies import refreshed
@@ -100,8 +102,9 @@ async def _members_page(
         (member, wrong if member.wrong else answers.get((member.number, member.email)))
         for member in await asyncio.to_thread(find_members, find, members)
     ]
-    if not find:
-        found.sort(key=lambda each: not each[1])  # those with a problem come first
+    unsent = visit.store.unsent_invitations(vote.key, view.without_ballot(members))
+    if not find:  # those with a problem come first, then those who may only have to wait
+        found.sort(key=lambda each: (not each[1], each[0].number not in unsent.states))
     requests = view.request_ids
     new = {m.number for m in members if 0 < added <= m.number and (m.code or m.request in requests)}
     pages = Pagination.of(len(found), page)
@@ -111,7 +114,7 @@ async def _members_page(
             _state(member, view),
             mark(view, member),
             exact(votes(member.share)) if member.share else "",
-            problem or "",
+            problem or (say("Invitation not sent") if member.number in unsent.states else ""),
         )
         for member, problem in found[pages.rows]
     ]
@@ -122,6 +125,7 @@ async def _members_page(
         total=len(found),
         pages=pages,
         find=find,
+        unsent=notice_of(unsent),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
         can_judge=view.status == "closed" and vote.secrecy == "named",
@@ -238,11 +242,10 @@ async def _change(
 @post_form(f"{VOTE_PATH}/links", LinksForm)
 async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm]) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""
-    office, vote, everybody = visit.office, visit.vote, form.who == "all"
+    office, vote = visit.office, visit.vote
     members = [
         member
-        for member in visit.store.members(vote.key)
-        if member.code and (everybody or not can_get("invitation", member))
+        for member in _who(visit.store, vote.key, form.who)
         if not form.only or str(member.number) in form.only.split()
     ]
     try:
@@ -250,6 +253,8 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
             return list_page(visit, say("The links are created when the vote is sealed."))
         if form.only and not members:
             raise OfficeError(say("Choose a member."))
+        if not members and form.who == "unsent":
+            raise OfficeError(say(LOOK_AGAIN))
         if not members:
             raise OfficeError(
                 say("Every member has an email address. Choose “all members” instead.")
@@ -257,6 +262,8 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
         await visit.report_download(len(members))
     except OfficeError as error:
         return await _members_page(visit, problem=str(error))
+    with suppress(OfficeError):  # a full disk must not keep members from their links
+        visit.store.note_printed(vote.key, members)
     urls = {}
     for member in members:
         query = language_for(member, vote, link=True).query
@@ -274,6 +281,16 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
     csv.writer(text, lineterminator="\r\n").writerows(rows)
     table = f"\ufeff{text.getvalue()}"  # Excel needs the mark
     return download(table, f"{vote.key}-links.csv", "text/csv; charset=utf-8", NO_CACHE)
+
+
+def _who(store: OfficeStore, key: str, who: str) -> list[Member]:
+    """Returns the members whose links an officer asks for."""
+    members = [member for member in store.members(key) if member.code]
+    if who == "unsent":  # also those that were printed before: the printer may have jammed
+        unsent = store.unsent_invitations(key, members)
+        numbers = {*unsent.states, *unsent.printed}
+        return [member for member in members if member.number in numbers]
+    return [member for member in members if who == "all" or not can_get("invitation", member)]
 
 
 def _table(members: Sequence[Member], urls: Mapping[int, Sequence[str]]) -> list[list[str]]:

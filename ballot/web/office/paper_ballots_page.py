@@ -223,6 +223,7 @@ async def _page(
         total=len(rows),
         is_over=view.awaits_paper_ballots(now_ms()),
         out=out,
+        unsent=visit.unsent(view, members),
         few=0 < out < SECRET_BALLOTS_MIN and vote.secrecy == "named",
         is_first=not out and vote.secrecy != "named",
         minimum=say(NEEDS["slips"]),

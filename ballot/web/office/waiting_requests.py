@@ -69,6 +69,14 @@ class Waiting(Details, kw_only=True):
     subject: str = ""
     mail: str = ""
 
+    @property
+    def ends_a_stage(self) -> bool:
+        """Whether it closes voting or makes the result final.
+
+        The page then says who has no link. That is not in `shown`: it changes with each mail.
+        """
+        return isinstance(self.request.gist, (m.CloseElection, m.CountSlips, m.ValidateElection))
+
 
 def waiting_requests(
     vote: StoredVote,

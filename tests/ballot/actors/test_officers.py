@@ -148,8 +148,8 @@ def test_a_site_sees_which_of_its_mails_were_confirmed() -> None:
     shown = [sentence(msgspec.convert(each, Change), "") for each in changes[-3:]]
     assert shown == [
         "Ann asked to send the invitation, in their own words, to 3 members: typo",
-        "Ann and Ben sent the invitation, in their own words, to 3 members: typo",
-        "Ben sent the result to 1 member.",
+        "Ann and Ben began sending the invitation, in their own words, to 3 members: typo",
+        "Ben began sending the result to 1 member.",
     ]
 
 

@@ -31,11 +31,11 @@ from tests.ballot.samples import accept, command, definition
     [
         (
             {"kind": "mails_sent", "mail": "invitation", "own_text": True, "members": 11},
-            "Ann Lee and Ben Ruiz sent the invitation, in their own words, to 11 members.",
+            "Ann Lee and Ben Ruiz began sending the invitation, in their own words, to 11 members.",
         ),
         (
             {"kind": "mails_sent", "mail": "reminder", "members": 5},
-            "Ann Lee and Ben Ruiz sent a reminder to at most 5 members.",
+            "Ann Lee and Ben Ruiz began sending a reminder to at most 5 members.",
         ),
         (
             {"kind": "action_declined", "asks_for": "mails_sent", "mail": "result"},

@@ -109,7 +109,7 @@ def test_a_changed_text_with_links_leaves_when_a_second_officer_agrees(board: Bo
     outbox = board.max.send(f"/office/outbox?key={path[8:]}").text
     assert "0 sent, 2 waiting" in outbox and "#····-····-····-····" in outbox
     assert "My own words" in outbox and "Other words" not in outbox
-    assert "Mia and Max sent the invitation, in their own words, to 2 members" in history
+    assert "Mia and Max began sending the invitation, in their own words, to 2 members" in history
 
 
 @pytest.mark.long

@@ -1,0 +1,125 @@
+"""Tells officers who has no link because an invitation has not left, and whether it will in time.
+
+`OfficeStore.unsent_invitations` decides who these members are. Pages and minutes take their number
+from here, so that they all say the same.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+import msgspec
+
+from ballot.i18n.language import later, say
+from ballot.office.clock import HOUR_MS
+from ballot.office.database import (
+    URGENCY,
+    MailKind,
+    MailState,
+    Member,
+    OfficeStore,
+    StoredVote,
+    UnsentInvitations,
+)
+from ballot.office.mail.rate_limit import Pace, seconds_for
+from ballot.office.mail.smtp import TURN, MailServer
+
+STATES: dict[MailState, str] = {
+    "waiting": later("waiting"),
+    "sent": later("sent"),
+    "refused": later("refused"),
+    "outdated": later("outdated"),
+}
+
+
+class UnsentNotice(msgspec.Struct, frozen=True):
+    """What a page says about unsent invitations. A text is empty if it would be about nobody.
+
+    `states` says how many are waiting, refused and outdated. `is_late`: some of those that wait
+    will still wait at the close.
+    """
+
+    count: str = ""
+    states: str = ""
+    printed: str = ""
+    are_waiting: bool = False
+    is_late: bool = False
+
+
+def notice_of(unsent: UnsentInvitations, *, is_late: bool = False) -> UnsentNotice:
+    """Returns the sentences about these members."""
+    states = Counter(unsent.states.values())
+    return msgspec.structs.replace(
+        _numbers(len(unsent.states), len(unsent.printed)),
+        states=", ".join(
+            say("{text}: {more}", text=say(text), more=states[state])
+            for state, text in STATES.items()
+            if states[state]
+        ),
+        are_waiting=bool(states["waiting"]),
+        is_late=is_late,
+    )
+
+
+def _numbers(without_link: int, printed: int) -> UnsentNotice:
+    count = later("Members without a link because their invitation has not been sent: {n}.")
+    others = later(
+        "Members whose invitation has not been sent, but whose link an officer has printed or "
+        "downloaded: {n}."
+    )
+    return UnsentNotice(
+        count=say(count, n=without_link) if without_link else "",
+        printed=say(others, n=printed) if printed else "",
+    )
+
+
+def for_minutes(store: OfficeStore, vote: StoredVote) -> list[str]:
+    """Returns the sentences for the minutes, also after the members have been deleted."""
+    if vote.archived_at:
+        notice = _numbers(*(vote.unsent or (0, 0)))
+    else:
+        notice = notice_of(store.unsent_invitations(vote.key, store.members(vote.key)))
+    return [text for text in (notice.count, notice.printed) if text]
+
+
+def unsent_notice(
+    store: OfficeStore,
+    server: MailServer | None,
+    key: str,
+    members: Iterable[Member],
+    ms_left: int,
+    now: int,
+) -> UnsentNotice:
+    """Returns what pages say of a vote that closes in `ms_left`, which is 0 if it will not."""
+    unsent = store.unsent_invitations(key, members)
+    is_late = False
+    if server and ms_left and unsent.last_waiting:
+        ahead = store.waiting_before(URGENCY["invitation"], unsent.last_waiting)
+        is_late = _takes_longer(store, server, ahead, 0, ms_left, now)
+    return notice_of(unsent, is_late=is_late)
+
+
+def would_be_late(
+    store: OfficeStore, server: MailServer | None, kind: MailKind, more: int, ms_left: int, now: int
+) -> bool:
+    """Returns whether some of so many `more` mails would still wait at the close."""
+    if not (server and ms_left and more):
+        return False
+    return _takes_longer(store, server, store.waiting_before(URGENCY[kind]), more, ms_left, now)
+
+
+def _takes_longer(
+    store: OfficeStore, server: MailServer, ahead: int, more: int, ms: int, now: int
+) -> bool:
+    """Returns whether the first mails of the queue, and `more` after them, need more time."""
+    first, everything = ahead + more, store.waiting() + more
+    first = min(first + first // TURN, everything)  # less urgent ones have their turns
+    even_ms = first * Pace(server.per_hour).gap_ms
+    # The last hour changes the end by an hour at most, and following each mail takes a while.
+    if abs(even_ms - ms) > HOUR_MS:
+        return even_ms > ms
+    tries = store.tries()
+    if 1000 * seconds_for(everything, server.per_hour, tries, now) <= ms:
+        return False
+    return even_ms > ms or 1000 * seconds_for(first, server.per_hour, tries, now) > ms
