@@ -22,6 +22,7 @@ BENCHMARKS: Final = (
     *("spawn_many", "call", "actors", "large", "tasks", "overload", "orphans", "dashboard"),
     *("logs", "elections", "cluster", "count", "web", "votes", "hall", "office"),
     *(
+        "vote_page",
         "readers",
         "envelopes",
         "site_jobs",

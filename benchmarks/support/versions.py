@@ -1,4 +1,4 @@
-"""An earlier version of `otp` from the history of git, as a floor."""
+"""An earlier version of the packages from the history of git, as a floor."""
 
 from __future__ import annotations
 
@@ -14,14 +14,19 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 
 
 @contextmanager
-def packages(commit: str) -> Iterator[dict[str, Path]]:
-    """Yields the folders for PYTHONPATH, compiled: "today", and "earlier" if git has the commit."""
+def packages(commit: str, *more: str) -> Iterator[dict[str, Path]]:
+    """Yields the folders for PYTHONPATH, compiled: "today", and "earlier" if git has the commit.
+
+    They have `otp`, and `more` packages or files.
+    """
+    names = ("otp", *more)
     with tempfile.TemporaryDirectory(prefix="bench") as folder:
         found = {"today": ROOT}
         with suppress(OSError, subprocess.CalledProcessError):
-            archive = subprocess.check_output(["git", "archive", commit, "otp"], cwd=ROOT)
+            archive = subprocess.check_output(["git", "archive", commit, *names], cwd=ROOT)
             subprocess.run(["tar", "-xC", folder], input=archive, check=True)
             found["earlier"] = Path(folder)
         for package in found.values():
-            compileall.compile_dir(package / "otp", quiet=2)
+            for name in names:
+                compileall.compile_dir(package / name, quiet=2)
         yield found
