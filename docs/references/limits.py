@@ -23,7 +23,8 @@ BALLOT: Final[Mapping[str, str]] = {
             | {ballot.election.validation:NAME_CHARS_MAX} characters
         the wording of a question, or the introduction to a vote
             | {ballot.election.validation:WORDING_CHARS_MAX} characters
-        the statement of a candidate, with its link | {ballot.election.validation:ABOUT_CHARS_MAX} characters
+        the statement of a candidate, with its link
+            | {ballot.election.validation:ABOUT_CHARS_MAX} characters
         all text on the ballot paper | {ballot.office.draft.form:DRAFT_CHARS_MAX} characters
         the highest score in STAR voting | {ballot.election.validation:SCORES_MAX}
     """,
