@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
-from ballot.files.tables.headings import meaning_of, words_of
+from ballot.files.tables.headings import is_sum, meaning_of, words_of
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, VOTES, chosen_question
 from ballot.files.tables.named_columns import read_names, separator_of, split_answer
 from ballot.files.tables.questions import Answer, Doubt, answer
@@ -52,18 +52,30 @@ def read_quiz(table: SourceTable) -> Reading | None:
     if table.given or table.told.candidate or table.kind == "s":
         return None
     body = table.body()
-    headings = body.headings
-    questions = {
-        headings[j]: j
-        for j in table.all[:-1]
-        if _QUIZ_QUESTION.match(headings[j])
-        and (number(headings[j + 1]) is not None or is_fraction(headings[j + 1]))
-        and headings[j] not in body.columns[j]
-    }
+    questions = {body.headings[j]: j for j in table.all[:-1] if _is_quiz_question(body, j)}
     if not questions:
         return None
     narrowed = replace(table.told, columns=(questions[chosen_question(table, [*questions])] + 1,))
     return read_names(SourceTable(table.sheet, table.method, narrowed), is_tally=False)
+
+
+def _is_quiz_question(body: Body, j: int) -> bool:
+    """Returns whether a column has answers, and the next one their points."""
+    heading, beside, known = body.headings[j], body.headings[j + 1], [*map(key, body.headings)]
+    has_id, has_attempts = _QUIZ_QUESTION.match(heading), "attempt" in known[:j]
+    if has_id:
+        is_question = has_attempts or number(beside) is not None or is_fraction(beside)
+    else:
+        is_question = has_attempts and "n correct" in known[j + 1 :] and "text" in body.kinds[j]
+    return (
+        is_question
+        and heading not in body.columns[j]
+        and not _QUIZ_QUESTION.match(beside)
+        and not any(
+            kind == "text" and any(map(str.isalpha, cell)) and not is_sum(cell)
+            for cell, kind in zip(body.columns[j + 1], body.kinds[j + 1], strict=True)
+        )
+    )
 
 
 def read_by_headings(table: SourceTable, marked: Reading | None) -> Reading | None:

@@ -506,11 +506,24 @@ def _last_lines(
         has_label = any(is_sum(cell) for j, cell in enumerate(row) if j not in columns)
         if not names and count is not None and (has_label or body.is_sum_below(last, [count])):
             out.add(body.lines[last])
-        if names and all(uses[name] <= 1 for name in names):
+        if _is_total_line(body, columns):
+            out.add(body.lines[last])
+        elif names and all(uses[name] <= 1 for name in names):
             is_odd = len(names) > 1 and len(body.rows) > 3 and len(uses) * 2 <= uses.total()
             if body.is_signed(last) or (is_odd and _ask_signature(body, columns)):
                 out.add(body.lines[last])
     return frozenset(out - {*told.ballots})
+
+
+def _is_total_line(body: Body, columns: Sequence[int]) -> bool:
+    """Returns whether the last line says "Total" in place of a voter or a date, and has no vote."""
+    *above, row = body.rows
+    labels = [j for j in body.table.all if is_sum(row[j]) and row[j] not in body.columns[j][:-1]]
+    if not labels or any(row[j] and number(row[j]) is None for j in {*columns} - {*labels}):
+        return False
+    undated = (j for j in body.table.all if not DATE.fullmatch(row[j]))
+    lacks_date = any(all(DATE.fullmatch(other[j]) for other in above) for j in undated)
+    return lacks_date or (labels[0] == 0 and 0 not in columns and not any(row[j] for j in columns))
 
 
 def _ask_signature(body: Body, columns: Sequence[int]) -> bool:
@@ -756,11 +769,25 @@ def about_several_names(reading: Reading) -> Doubt | None:
     cells = {row[reading.columns[0]] for _, row in reading.rows()}
     for sign in ",;|\n":
         lists = [[*map(key, cell.split(sign))] for cell in cells if cell]
+        if sign == "," and _are_two_part_names(lists):
+            continue
         first, later = {names[0] for names in lists}, {n for names in lists for n in names[1:]}
         tight = (re.search(rf"\S{re.escape(sign)}[^\W\d]", cell) for cell in cells if cell)
         if first & later or (sign != "\n" and mostly(tight) and not are_surnames([*cells])):
             return _about_separator(sign)
     return None
+
+
+def _are_two_part_names(lists: Sequence[Sequence[str]]) -> bool:
+    """Returns whether different cells are such as "Lee, Kim", of which a few share one part."""
+    uses = Counter(part for parts in lists for part in parts)
+    pairs = [parts for parts in lists if len(parts) == 2]
+    return (
+        all(len(parts) == 2 or (len(parts) == 1 == uses[parts[0]]) for parts in lists)
+        and any(uses[first] == uses[second] == 1 for first, second in pairs)
+        and sum(n > 1 for n in uses.values()) * 3 < len(uses)
+        and mostly(" " not in first or " " not in second for first, second in pairs)
+    )
 
 
 def _about_separator(sign: str) -> Doubt:

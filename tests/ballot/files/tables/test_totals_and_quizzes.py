@@ -95,6 +95,42 @@ def test_a_quiz_asks_for_its_question(load):
     assert (result.winners, result.ballots) == (("Fri",), 6)
 
 
+@pytest.mark.parametrize("points", ["", "points", "1 pt"])
+def test_attempts_do_not_win_whatever_stands_above_the_points(load, points):
+    text = quiz(points=points)
+    without_ids = quiz("Two halls", "A day", points).replace("score", "n correct")
+    for one in (text, without_ids):
+        result = answered(load, one, "A day")
+        assert (result.winners, result.ballots) == (("Fri",), 6)
+
+
+@pytest.mark.parametrize("read", ["question=day", "columns=6"])
+@pytest.mark.parametrize("total", ["Total,,6,,0,,0,0", "Total,,,6,0,6,0,0", ",,,,,Total,0,0"])
+def test_a_total_below_a_quiz_is_not_a_ballot(load, total, read):
+    result = counted(load(f"{quiz()}{total}\n", read))
+    assert (result.winners, result.ballots) == (("Fri",), 6)
+
+
+@pytest.mark.parametrize("day", ["Total", ""])
+def test_a_last_answer_with_a_date_is_a_ballot(load, day):
+    text = f"{quiz()}Pg,2026-03-02 11:00:00 UTC,1,North,0,{day},0,0\n"
+    assert counted(load(text, "question=day")).ballots == 7
+
+
+def test_numbered_ranks_are_not_the_points_of_a_quiz(load):
+    lines = "a,Ann,Ben,Cy\nb,Ben,Ann,Cy\nc,Cy,Ben,Ann\nd,Ann,Cy,Ben\ne,Ben,Cy,Ann\n"
+    data = load(f"Name,1: First choice,2,3\n{lines}", method="irv")
+    assert len(next(iter(dict(data.choices.items()))).marks) == 3
+
+
+@pytest.mark.parametrize(
+    "names", [("Smith,John", "Smith,Ann", "Lee,Bo"), ("Lee, Kim", "Kim, Ann", "Ray, Bo")]
+)
+def test_names_that_share_a_part_raise_no_question(load, names):
+    text = "Vote\n" + "".join(f'"{name}"\n' * (3 - n) for n, name in enumerate(names))
+    assert counted(load(text, seats=2)).winners == names[:2]
+
+
 def test_a_comma_within_names_raises_no_question(load):
     text = "City\n" + '"Salem, OR"\n' * 3 + '"Bend, OR"\n' * 2 + '"Austin, TX"\n'
     assert counted(load(text, seats=2)).winners == ("Salem, OR", "Bend, OR")
