@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from ballot.election.codes import normal_code
 from ballot.files.lists.headings import is_plain_name
-from ballot.files.lists.people import People, PersonRow
+from ballot.files.lists.people import EMAIL, NAME, People, PersonRow
 from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key as normal
@@ -191,9 +191,10 @@ def _in_columns_of(links: Links, people: People, by: str) -> tuple[People, str]:
     if by and by not in names.values():
         problem = f"the column {by!r}, which identifies each member, is missing"
         raise FileError(people.file, None, f"{problem}; choose another one with --by")
+    known = ((one.cells.get(NAME, ""), one.cells.get(EMAIL, "")) for one in links.members)
     rows = tuple(
         PersonRow(line, {names[name]: without_formulas(cell) for name, cell in cells.items()})
-        for line, cells in people.people
+        for line, cells in people.as_known(known).people
     )
     return People(people.file, tuple(names.values()), rows), by
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -96,6 +96,7 @@ class People(NamedTuple):
     `hidden` has the lines that a spreadsheet does not show, or None if the file does not say it.
     `chosen` has the use of columns by heading, if somebody has said it. Then headings mean nothing.
     `repeated` has the headings that got a number because the file has them twice.
+    `other_names` has, by line, the name in the other reading of a list without headings.
     """
 
     file: Path
@@ -104,6 +105,23 @@ class People(NamedTuple):
     hidden: frozenset[int] | None = frozenset()
     chosen: Mapping[str, Use] | None = None
     repeated: frozenset[str] = frozenset()
+    other_names: Mapping[int, str] | None = None
+
+    def as_known(self, members: Iterable[tuple[str, str]]) -> People:
+        """Returns the list with the names of these members, given as name and address.
+
+        A vote can have the line `a@x.org,ann,3` as "ann" or as "ann 3". Under the other name, this
+        member would seem to be new, and get a second vote.
+        """
+        if not self.other_names:
+            return self
+        known = {(key(name or email), key(email)) for name, email in members}
+        people = []
+        for line, cells in self.people:
+            email, other = cells[EMAIL], self.other_names.get(line, cells[NAME])
+            is_known = (key(other or email), key(email)) in known
+            people.append(PersonRow(line, {**cells, NAME: other} if is_known else cells))
+        return self._replace(people=tuple(people))
 
     def as_written(self, heading: str) -> str:
         """Returns a heading without the number that makes it unique."""
@@ -317,14 +335,28 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
 
 
 def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> People:
+    """Returns the people of a list without headings. Raises FileError."""
+    # Where names identify members, all text beside an address stays part of the name. Else the
+    # members of a running vote would seem to be new, and get a second code.
+    keeps_names = key(by) == NAME
+    people = _beside_addresses(file, rows, keeps_names=keeps_names)
+    try:
+        other = _beside_addresses(file, rows, keeps_names=not keeps_names)
+    except FileError:
+        return people
+    names = {line: cells[NAME] for line, cells in people.people}
+    others = {line: cells[NAME] for line, cells in other.people}
+    return people._replace(other_names={n: name for n, name in others.items() if name != names[n]})
+
+
+def _beside_addresses(
+    file: Path, rows: Sequence[tuple[int, str, list[str]]], *, keeps_names: bool
+) -> People:
     """Returns the people of lines such as "Ann Lee <a@x.org>; Bo Ruiz <b@x.org>".
 
     Each address is a person, whose name stands before it, or behind it in all of the line. Raises
     FileError with each line that has a text without an address: it could be one more person.
     """
-    # Where names identify members, all text beside an address stays part of the name. Else the
-    # members of a running vote would seem to be new, and get a second code.
-    keeps_names = key(by) == NAME
     table = [row for _, _, row in rows]
     if not keeps_names and (weighted := belenios_voters(table)):
         cells = (dict(zip((EMAIL, NAME, WEIGHT), voter, strict=True)) for voter in weighted)

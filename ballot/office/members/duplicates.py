@@ -13,7 +13,7 @@ from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member
-from ballot.office.members.member_list import address_column, member_ids, person_of
+from ballot.office.members.member_list import address_column, member_ids, person_of, plain_id
 from ballot.office.members.name_columns import name_columns
 from ballot.report.names import visible
 
@@ -85,7 +85,7 @@ def _groups(members: Iterable[Member]) -> list[tuple[str, list[Member]]]:
     by_name = defaultdict[str, list[Member]](list)
     for member in members:
         if member.member_id:
-            by_id[key(member.member_id).lstrip("0")].append(member)  # spreadsheets drop zeros
+            by_id[plain_id(member.member_id)].append(member)
         if member.name:
             by_name[key(member.name)].append(member)
     found = [(SAME_NUMBER, group) for group in by_id.values() if len(group) > 1]

@@ -157,7 +157,8 @@ def read_list(
     present: Sequence[Member] = (),
 ) -> NewList:
     """Reads a file with a list: see `table_of` and `list_of`."""
-    return list_of(table_of(content, name, notes), notes, proxies_max, shares, present)
+    people = table_of(content, name, notes).as_known((each.name, each.email) for each in present)
+    return list_of(people, notes, proxies_max, shares, present)
 
 
 def list_of(
@@ -188,7 +189,7 @@ def list_of(
     members = with_proxies(people, members, proxies_max, valid, repeats=repeats)
     if shares is not None:
         members = with_shares(people, members, shares.column, shares.decimal)
-    else:
+    elif not (present and people.other_names is not None):  # a note would stop the addition
         used = {heading for heading, use in (people.chosen or {}).items() if use}
         text = later("The column “{name}” is not used, because each member has one vote.")
         notes += [say(text, name=name) for name in weight_columns(people) if name not in used]

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from ballot.files.lists.links import Links, with_members
 from ballot.files.lists.people import read_people
 from ballot.files.reading import FileError
+from ballot.office.database import Member
 from ballot.office.members.columns import columns_of
 from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.member_list import members_of
 from ballot.office.members.proxies import with_proxies
 from ballot.office.members.search import find_members
+from ballot.web.office.new_list import read_list
 
 
 @pytest.fixture
@@ -101,3 +104,37 @@ def test_the_weights_of_belenios_are_not_part_of_the_names(read):
 )
 def test_a_number_that_can_identify_a_member_stays_in_the_name(read, text, by, names):
     assert [name for _, name in rows(read(text, by=by))] == names
+
+
+@pytest.mark.parametrize(
+    ("text", "stored"),
+    [
+        ("a@x.org,ann,3\nb@x.org,,2\nc@x.org\n", ["ann 3", "b@x.org", "c@x.org"]),
+        ("a@x.org,ann,3\nb@x.org,,2\nc@x.org\n", ["ann", "b@x.org", "c@x.org"]),
+        ("password,ann,a@x.org\npassword,bo,b@x.org\n", ["password ann", "password bo"]),
+        ("Student ID,Name,Email\n7,Ann,a@x.org\n7,Bo,b@x.org\n", ["Ann", "Bo"]),
+    ],
+)
+def test_a_list_that_is_added_again_has_the_stored_names(text, stored):
+    """A sealed vote knows its members by name and address. It adds none if there is a note."""
+    present = [
+        Member(number=n + 1, name=name, email=f"{'abc'[n]}@x.org") for n, name in enumerate(stored)
+    ]
+    notes = []
+    again = read_list(text.encode(), "list.csv", notes, present=present).members
+    assert not notes
+    assert [(m.name, m.email) for m in again] == [(m.name, m.email) for m in present]
+
+
+@pytest.mark.parametrize(("first", "then"), [("email", "name"), ("name", "email")])
+def test_a_voter_file_gives_no_second_code_by_another_column(read, first, then):
+    text = "a@x.org,ann,3\nb@x.org,bo,2\n"
+    links = with_members(Links(()), read(text, by=first), first, lambda: "old")
+    assert with_members(links, read(text, by=then), then, lambda: "new").members == links.members
+
+
+def test_a_number_that_was_saved_with_a_decimal_is_the_same_number(read):
+    members = members_of(read("Member number,Name\n7101.0,Ann\n71010,Bo\n7101,Cy\n7.000,Di\n"), [])
+    for typed, names in {"7101": ["Ann", "Cy"], "71010": ["Bo"], "7000": ["Di"]}.items():
+        assert [each.name for each in find_members(typed, members)] == names
+    assert "Ann (no address) and Cy" in listed_twice(members)[0]
