@@ -78,9 +78,13 @@ def _members_changed(change: Change) -> str:
     if change.members and not n:
         return say("The list of members was submitted again, with no changes")
     if change.kind == m.VotersAdded.kind:
-        return say_count(n, "{n} member received a code", "{n} members received a code")
+        return say_count(
+            n, "A code was created for {n} member", "Codes were created for {n} members"
+        )
     if change.new_codes:
-        return say_count(n, "{n} member received a new link", "{n} members received a new link")
+        return say_count(
+            n, "A new link was created for {n} member", "New links were created for {n} members"
+        )
     return say_count(n, "{n} member removed", "{n} members removed")
 
 

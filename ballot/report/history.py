@@ -164,7 +164,9 @@ def _about_box(change: Change, closes: str) -> Iterator[str]:
         )
     if change.set_aside:
         links = say_count(
-            change.new_codes, "{n} member received a new link", "{n} members received a new link"
+            change.new_codes,
+            "A new link was created for {n} member",
+            "New links were created for {n} members",
         )
         yield f"{links}."
         if closes:

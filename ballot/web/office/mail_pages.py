@@ -252,7 +252,7 @@ async def _send(
         mailings.write_recorded(store, vote.key, view, now_ms())
     else:
         mailings.write(store, vote.key, mailing, now_ms())
-    done = say_count(number, "{n} email is on the way.", "{n} emails are on the way.")
+    done = say_count(number, "{n} email has been queued.", "{n} emails have been queued.")
     if needed := _needed(office):
         return done + " " + say("Time needed to send them all: {time}.", time=needed)
     return done

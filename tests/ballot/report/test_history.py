@@ -74,7 +74,7 @@ def test_a_repeated_command_is_no_change(roll):
         (AddVoters, {"credentials": (a, b, c)}),
         (AddVoters, {"credentials": (a, b, c, d)}),
     ]
-    texts = ["3 members received a code.", "1 member received a code."]
+    texts = ["Codes were created for 3 members.", "A code was created for 1 member."]
     if roll == "codes":
         replaced = {"credentials": (b,), "replacements": (e,)}
         commands += [
@@ -85,7 +85,7 @@ def test_a_repeated_command_is_no_change(roll):
             (RemoveVoters, {"credentials": (a, c)}),
             (RemoveVoters, replaced),
         ]
-        texts += ["1 member removed.", "1 member received a new link.", "1 member removed."]
+        texts += ["1 member removed.", "A new link was created for 1 member.", "1 member removed."]
     create = command(CreateElection, definition=definition(roll=roll))
     history = History()
     for event in accept(Election(), create, *(command(kind, **given) for kind, given in commands)):
@@ -108,8 +108,8 @@ def test_the_log_of_an_earlier_version_has_repeated_commands():
     changes = history.value()
     again = "The list of members was submitted again, with no changes."
     assert [sentence(change, "") for change in changes] == [
-        *("2 members received a code.", again, "1 member received a code."),
-        *("1 member removed.", again, "1 member received a new link."),
+        *("Codes were created for 2 members.", again, "A code was created for 1 member."),
+        *("1 member removed.", again, "A new link was created for 1 member."),
     ]
     assert [change.members for change in changes] == [2, 2, 3, 1, 1, 2]
 

@@ -338,7 +338,8 @@ class Meetings:
             reminders="48, 4",
         )
         backup(self.ann, key)
-        done(self.ann.press(self.ann.open(f"/office/{key}/mail"), "send"), "on the way")
+        sent = self.ann.press(self.ann.open(f"/office/{key}/mail"), "send")
+        assert re.search("been queued|on the way", sent.text), sent  # the latter up to 0.4.0
         self.both(key, "open")
         links = table(self.ann, key)
         for number, choice in ((2, "ann"), (3, "cleo"), (4, "ann")):

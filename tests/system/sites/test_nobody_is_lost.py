@@ -131,7 +131,7 @@ def invite(ann: Browser, path: str) -> None:
     """Seals the vote, opens it, and sends the invitations."""
     ann.seal(path)
     ann.send(path, {"action": "open", "id": "01" * 16, "seen": seen(ann, path)})
-    assert "50 emails are on the way" in ann.invite(path).text
+    assert "50 emails have been queued" in ann.invite(path).text
 
 
 def vote(browser: BrowserContext, link: str, code: str) -> None:

@@ -175,7 +175,7 @@ def hold(
     key = prepare(ann, ben, here)
     vote, url = Vote(cluster, key, got), f"{here}office/{key}"
     save_backup(ann, url, folder)
-    press(ann, f"{url}/mail", "Send it to 40", "40 emails are on the way")
+    press(ann, f"{url}/mail", "Send it to 40", "40 emails have been queued")
     check_page(ann)
     both(ann, ben, url, "open voting now", "have voted")
     check_page(ben)
@@ -216,7 +216,7 @@ def hold(
     ben.goto(f"{there}office#{tokens[1]}")
     shows(ben, "General meeting")
     url = f"{there}office/{key}"
-    press(ann, f"{url}/mail", "Send it to 2", "2 emails are on the way")
+    press(ann, f"{url}/mail", "Send it to 2", "2 emails have been queued")
     code = eventually(lambda: vote.link("m39@club.example"), within=SECONDS_MAX)
     vote.urls = vote.urls[1:]
     Member(vote, code, 39).vote()

@@ -29,7 +29,7 @@ def test_mails_need_no_backup_of_the_vote(board):
     assert "Send it to 3 members" in words(board.send("Ann", f"{PATH}/mail").text)
     usual = TEMPLATES["invitation"]
     form = {"kind": "invitation", "subject": usual.subject, "text": usual.text, "action": "send"}
-    assert "3 emails are on the way" in words(board.press("Ann", f"{PATH}/mail", **form).text)
+    assert "3 emails have been queued" in words(board.press("Ann", f"{PATH}/mail", **form).text)
 
 
 @pytest.mark.long
