@@ -47,8 +47,8 @@ def older_helios_voters(rows: Sequence[Sequence[str]]) -> list[Voter] | None:
 def belenios_voters(rows: Sequence[Sequence[str]]) -> list[Voter] | None:
     """Returns the voters if all lines are such as `a@x.org,ann,3`, or None.
 
-    Login and weight are optional, but some line must have a weight. No two logins are equal: in
-    `a@x.org,Flat,3`, the number is part of the name.
+    Login and weight are optional, but some line must have a weight. No two logins are equal, and
+    not all are capitalised: in `a@x.org,Flat,3`, the number is part of the name.
     """
     voters = []
     for row in rows:
@@ -60,5 +60,7 @@ def belenios_voters(rows: Sequence[Sequence[str]]) -> list[Voter] | None:
         voters.append(Voter(email, login, weight))
     logins = {(voter.name or voter.email).casefold() for voter in voters}
     if len(logins) < len(voters) or not any(voter.weight for voter in voters):
+        return None
+    if all(voter.name.istitle() for voter in voters):
         return None
     return [voter._replace(weight=voter.weight or "1") for voter in voters]

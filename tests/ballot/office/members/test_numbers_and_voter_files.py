@@ -6,6 +6,7 @@ import pytest
 
 from ballot.files.lists.links import Links, with_members
 from ballot.files.lists.people import read_people
+from ballot.files.lists.voter_files import belenios_voters
 from ballot.files.reading import FileError
 from ballot.office.database import Member
 from ballot.office.members.columns import columns_of
@@ -138,3 +139,8 @@ def test_a_number_that_was_saved_with_a_decimal_is_the_same_number(read):
     for typed, names in {"7101": ["Ann", "Cy"], "71010": ["Bo"], "7000": ["Di"]}.items():
         assert [each.name for each in find_members(typed, members)] == names
     assert "Ann (no address) and Cy" in listed_twice(members)[0]
+
+
+def test_a_number_after_a_capitalised_word_stays_in_the_name():
+    assert belenios_voters([["a@x.org", "Flat", "1"]]) is None
+    assert belenios_voters([["a@x.org", "ann", "1"]]) == [("a@x.org", "ann", "1")]
