@@ -158,10 +158,11 @@ def _round_table(result: Result, names: Mapping[str, str], width: int) -> Iterat
     rows.append(("exhausted", *(exact(round_.exhausted) for round_ in shown)))
     yield from _table(("round", *(str(round_.round) for round_ in shown)), rows)
     if len(shown) < len(rounds):
-        yield (
-            f"Rounds 2 to {shown[1].round - 1} are not in this table; use --csv FILE to get all of "
-            "them."
-        )
+        last = shown[1].round - 1
+        if last == 2:
+            yield "Round 2 is not in this table; use --csv FILE to get all rounds."
+        else:
+            yield f"Rounds 2 to {last} are not in this table; use --csv FILE to get all of them."
 
 
 def _end(rounds: Sequence[Round], candidate: str) -> tuple[int, Votes]:

@@ -21,6 +21,7 @@ from ballot.office.database import (
     OfficeStore,
     StoredVote,
     UnsentInvitations,
+    without_address,
 )
 from ballot.office.mail.rate_limit import Pace, seconds_for
 from ballot.office.mail.smtp import TURN, MailServer
@@ -37,7 +38,7 @@ class UnsentNotice(msgspec.Struct, frozen=True):
     """What a page says about unsent invitations. A text is empty if it would be about nobody.
 
     `states` says how many are waiting, refused and outdated. `is_late`: some of those that wait
-    will still wait at the close.
+    will still wait at the close. `no_address` is about the others who have no link.
     """
 
     count: str = ""
@@ -45,13 +46,21 @@ class UnsentNotice(msgspec.Struct, frozen=True):
     printed: str = ""
     are_waiting: bool = False
     is_late: bool = False
+    no_address: str = ""
+
+    @property
+    def without_link(self) -> str:
+        """The sentences about all who have no link. Either one alone could pass for the total."""
+        return f"{self.count} {self.no_address}".strip()
 
 
-def notice_of(unsent: UnsentInvitations, *, is_late: bool = False) -> UnsentNotice:
+def notice_of(
+    unsent: UnsentInvitations, no_address: Iterable[Member], *, is_late: bool = False
+) -> UnsentNotice:
     """Returns the sentences about these members."""
     states = Counter(unsent.states.values())
     return msgspec.structs.replace(
-        _numbers(len(unsent.states), len(unsent.printed)),
+        _numbers(len(unsent.states), len(unsent.printed), unsent.count_others(no_address)),
         states=", ".join(
             say("{text}: {more}", text=say(text), more=states[state])
             for state, text in STATES.items()
@@ -62,13 +71,18 @@ def notice_of(unsent: UnsentInvitations, *, is_late: bool = False) -> UnsentNoti
     )
 
 
-def _numbers(without_link: int, printed: int) -> UnsentNotice:
+def _numbers(without_link: int, printed: int, no_address: int) -> UnsentNotice:
     count = later("Members without a link because their invitation has not been sent: {n}.")
     others = later(
         "Members whose invitation has not been sent, but whose link an officer has printed or "
         "downloaded: {n}."
     )
+    unreachable = later(
+        "Members who, as far as this site knows, have no link because their email address is "
+        "missing or marked as wrong: {n}."
+    )
     return UnsentNotice(
+        no_address=say(unreachable, n=no_address) if no_address else "",
         count=say(count, n=without_link) if without_link else "",
         printed=say(others, n=printed) if printed else "",
     )
@@ -77,10 +91,11 @@ def _numbers(without_link: int, printed: int) -> UnsentNotice:
 def for_minutes(store: OfficeStore, vote: StoredVote) -> list[str]:
     """Returns the sentences for the minutes, also after the members have been deleted."""
     if vote.archived_at:
-        notice = _numbers(*(vote.unsent or (0, 0)))
+        notice = _numbers(*(vote.unsent or (0, 0)), vote.no_address or 0)
     else:
-        notice = notice_of(store.unsent_invitations(vote.key, store.members(vote.key)))
-    return [text for text in (notice.count, notice.printed) if text]
+        members = store.members(vote.key)
+        notice = notice_of(store.unsent_invitations(vote.key, members), without_address(members))
+    return [text for text in (notice.without_link, notice.printed) if text]
 
 
 def unsent_notice(
@@ -90,6 +105,7 @@ def unsent_notice(
     members: Iterable[Member],
     ms_left: int,
     now: int,
+    no_address: Iterable[Member] = (),
 ) -> UnsentNotice:
     """Returns what pages say of a vote that closes in `ms_left`, which is 0 if it will not."""
     unsent = store.unsent_invitations(key, members)
@@ -97,7 +113,7 @@ def unsent_notice(
     if server and ms_left and unsent.last_waiting:
         ahead = store.waiting_before(URGENCY["invitation"], unsent.last_waiting)
         is_late = _takes_longer(store, server, ahead, 0, ms_left, now)
-    return notice_of(unsent, is_late=is_late)
+    return notice_of(unsent, no_address, is_late=is_late)
 
 
 def would_be_late(

@@ -19,7 +19,7 @@ from ballot.office.actions import NoOfficer, OfficerActions, VoteState
 from ballot.office.background import VoteWatcher, run_office
 from ballot.office.clock import now_ms
 from ballot.office.communities import holders
-from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote
+from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote, without_address
 from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.mail.unsent import UnsentNotice, unsent_notice
@@ -128,11 +128,13 @@ class Visit:
         return self._snapshot or await self.office.read_state(self.officer, self.vote)
 
     def unsent(self, view: VoteState, members: Sequence[Member]) -> UnsentNotice:
-        """Returns what pages say about the members whose invitation has not been sent."""
+        """Returns what pages say about the members who have no link."""
         now = now_ms()
         mail, key = self.office.mail, self.vote.key
+        found = without_address(members)
+        no_address = view.without_ballot(found) if found else ()  # spares a pass over all ballots
         return unsent_notice(
-            self.store, mail, key, view.without_ballot(members), view.ms_left(now), now
+            self.store, mail, key, view.without_ballot(members), view.ms_left(now), now, no_address
         )
 
     async def report_download(self, members: int, *, locked: bool = False) -> None:

@@ -47,7 +47,7 @@ from ballot.web.office.context import Office, Visit
 
 PATH = f"{VOTE_PATH}/mail"
 SHOWN_MAX = 300
-"""Mails on the page of the outbox, the newest first."""
+"""Mails on the page of the outbox: so many refused ones, and so many others."""
 
 KINDS: dict[Kind, str] = {
     "invitation": later("Invitation"),
@@ -145,7 +145,7 @@ def _spoken(vote: StoredVote, members: Sequence[Member]) -> dict[str, str]:
 def _needed(office: Office, more: int = 0) -> str:
     """Returns how long all mails that wait need, with `more`: such as "6 hours", or nothing."""
     mails = office.store.waiting() + more
-    if office.mail is None or not mails:
+    if office.mail is None or not mails or office.store.is_sending_failing(now_ms()):
         return ""
     seconds = seconds_for(mails, office.mail.per_hour, office.store.tries(), now_ms())
     minutes = max(-(-seconds // 60), 1)
@@ -324,7 +324,7 @@ async def _problem(office: Office, officer: SignedInOfficer, vote: StoredVote) -
 async def outbox(
     office: NamedDependency[Office], officer: CheckedOfficer, key: FromQuery[str] = ""
 ) -> Response[Any]:
-    """All mails of this site, the newest first. Codes are hidden: who has one can vote with it."""
+    """All mails of this site, the refused first. Codes are hidden: who has one can vote with it."""
     return await _outbox(office, officer, key)
 
 

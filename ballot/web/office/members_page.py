@@ -23,7 +23,14 @@ from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
 from ballot.i18n.language import languages, later, say, speaking
 from ballot.i18n.numbers import exact, whole_number
 from ballot.office.actions import LOOK_AGAIN, VoteState, mark
-from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
+from ballot.office.database import (
+    Member,
+    NewOwner,
+    OfficeError,
+    OfficeStore,
+    StoredVote,
+    without_address,
+)
 from ballot.office.draft.form import limit_of
 from ballot.office.mail.mail_texts import can_get, language_for, link_of
 from ballot.office.mail.unsent import notice_of
@@ -125,7 +132,7 @@ async def _members_page(
         total=len(found),
         pages=pages,
         find=find,
-        unsent=notice_of(unsent),
+        unsent=notice_of(unsent, view.without_ballot(without_address(members))),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
         can_judge=view.status == "closed" and vote.secrecy == "named",

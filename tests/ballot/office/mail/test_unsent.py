@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
 from ballot.election.codes import new_code
 from ballot.office.clock import HOUR_MS
+from ballot.office.database import Proxy, without_address
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.rate_limit import seconds_for
 from ballot.office.mail.unsent import for_minutes, unsent_notice, would_be_late
@@ -54,6 +57,25 @@ def test_a_member_counts_until_the_present_link_has_left_somehow(tmp_path, now, 
     assert store.unsent_invitations(KEY, [now]).states == ({1: state} if state else {})
 
 
+@pytest.mark.parametrize(
+    ("fields", "counts"),
+    [
+        ({}, False),
+        ({"email": ""}, True),
+        ({"wrong": True}, True),
+        ({"proxy": Proxy(2, "Bob")}, True),
+        ({"email": "", "proxy": Proxy(2, "Bob", "bob@lake.example")}, False),
+        ({"email": "", "printed": ANN.code}, False),
+        ({"email": "", "printed": RELINKED.code}, True),
+        ({"email": "", "slip": ANN.code}, False),
+        ({"email": "", "voted_at": START}, False),
+        ({"email": "", "code": ""}, False),
+    ],
+)
+def test_who_has_no_link_for_lack_of_an_address(fields, counts):
+    assert bool(without_address([replace(ANN, **fields)])) == counts
+
+
 def test_a_mail_to_a_family_has_the_links_of_that_time(tmp_path):
     store = store_with(tmp_path)
     add(store, "link", [member(2)], also=(1,), state="sent")
@@ -72,13 +94,13 @@ def test_a_damaged_mail_hides_no_other(tmp_path):
 
 
 def test_the_minutes_keep_the_numbers_when_the_members_are_deleted(tmp_path):
-    members = [*map(member, (1, 2, 3))]
+    members = [*map(member, (1, 2, 3)), member(4, email="")]
     store = store_with(tmp_path, *members)
     add(store, "invitation", members, state="outdated")
     store.note_printed(KEY, [ANN])
     store.update(KEY, ended_at=START)
     before = for_minutes(store, store.vote(KEY))
-    assert [text[-3:] for text in before] == [" 2.", " 1."]
+    assert [re.findall(r"\d", text) for text in before] == [["2", "1"], ["1"]]
     assert store.forget(store.vote(KEY).names_expire_at) == [KEY]
     assert for_minutes(store, store.archived_vote(KEY)) == before
 

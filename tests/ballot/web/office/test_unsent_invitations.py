@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -15,9 +16,11 @@ from tests.ballot.web.board_site import KEY, PATH, board_site, words
 
 pytest.importorskip("litestar")
 
+from ballot.web.office.context import Visit
 from ballot.web.office.exact_results import ExactResults
 
 COUNT = "Members without a link because their invitation has not been sent: {}."
+OTHERS = "have no link because their email address is missing or marked as wrong: {}."
 LATE = "some emails will not be sent before voting closes"
 
 
@@ -53,7 +56,7 @@ def test_one_count_follows_the_vote_into_the_minutes(board, monkeypatch):
     assert "Ann began sending the invitation" in read(board)
     for button, number, state in (("close", 1, "sent"), ("certify", 2, "outdated")):
         left = 3 if button == "close" else 2
-        assert f'data-sure="{COUNT.format(left)} Nobody will' in board.send("Ann").text
+        assert f' after that. {COUNT.format(left)}"' in board.send("Ann").text
         board.press("Ann", action=button)
         ((text, fields),) = board.requests("Bob")
         assert COUNT.format(left) in text
@@ -92,3 +95,42 @@ def test_the_page_warns_if_sending_would_end_after_the_close(board, monkeypatch)
     assert LATE in invite(board) and LATE in read(board)
     close_in(180)
     assert LATE not in read(board) and COUNT.format(3) in read(board)
+
+
+@pytest.mark.long
+def test_members_without_an_address_are_named_beside_the_count(board):
+    invite(board)
+    for number, state in enumerate(("sent", "refused", "sent"), start=1):
+        settle(board, number, state)
+    outbox = board.send("Ann", f"/office/outbox?key={KEY}").text
+    assert re.findall(r"<bdi>(\d)@", outbox) == ["2", "3", "1"]
+    board.store.save_members(KEY, [replace(m, wrong=True) for m in board.store.members(KEY)[:2]])
+    for page in ("", "/members", "/mail"):
+        assert COUNT.format(1) in read(board, page) and OTHERS.format(1) in read(board, page)
+    assert f'{OTHERS.format(1)}"' in board.send("Ann").text  # in the confirmation of the close
+    board.press("Ann", f"{PATH}/links", who="all", form="table")
+    assert "have no link" not in read(board)
+
+
+@pytest.mark.long
+def test_a_failing_mail_server_is_shown_instead_of_an_estimate(board, monkeypatch):
+    monkeypatch.setattr(board.office, "mail", server_at(25))
+    invite(board)
+    first = replace(board.store.mails(KEY)[0], answer="no connection")
+    one_mailbox_is_full = replace(first, tries=1, due=now_ms() + 10**9)
+    for mail, is_failing in ((first, True), (one_mailbox_is_full, False)):
+        board.store.update_mail(mail)
+        assert ("cannot send emails at the moment" in read(board)) == is_failing
+        assert ("Time needed" in read(board, "/mail")) != is_failing
+
+
+@pytest.mark.long
+def test_the_advice_against_a_withdrawal_comes_before_the_form(board, monkeypatch):
+    invite(board)
+    page = Visit.page
+
+    def as_if_secret(visit, name, **given):
+        return page(visit, name, **{**given, "can_withdraw": False})
+
+    monkeypatch.setattr(Visit, "page", as_if_secret)
+    assert re.search(r"</legend>\s*<p>A candidate cannot withdraw", board.send("Ann").text)
