@@ -96,11 +96,13 @@ def test_the_mail_page_says_how_long_all_mails_need_and_what_the_server_has_said
     monkeypatch.setattr(office, "mail", server_at(1, per_hour=200))
     office.store.save(vote := sample_vote(backup_at=1))
     old = new_mails("receipt", vote, office.store.members(KEY), 1) * 499
-    office.store.add_mails([replace(old[0], answer="550 relay not permitted"), *old[1:]])
+    office.store.add_mails(old)
     page = client.get(f"/office/{KEY}/mail?kind=invitation").text
     assert "those already waiting: 6 hours." in page  # 1,000, with two invitations
     assert "200 emails per hour" in page and "MAILS_PER_HOUR" in page
-    assert "“550 relay not permitted”" in page
+    office.store.update_mail(replace(office.store.mails(KEY)[0], answer="550 relay not permitted"))
+    page = client.get(f"/office/{KEY}/mail?kind=invitation").text
+    assert "“550 relay not permitted”" in page and "6 hours" not in page
 
 
 @pytest.mark.long
