@@ -1,7 +1,7 @@
 """README.md, CONTRIBUTING.md and docs/: the examples run, and all that they name exists.
 
 `make docs` checks the links between pages. `<!-- not run: reason -->` before a block of Python or
-YAML skips it.
+YAML skips it. If a page has blocks in the language `output`, they are all that its Python prints.
 """
 
 from __future__ import annotations
@@ -131,14 +131,16 @@ FIRST_PAGES = {"README.md", "docs/otp/getting-started.md"}
 def test_the_python_of_a_page_runs(page: str, tmp_path: Path) -> None:
     code = [b for b in in_language("python") if b.page == page and b.reason is None]
     scripts = [(b.page, b.line, b.code) for b in code if "def test_" not in b.code]
-    run(["-c", RUN_BLOCKS], tmp_path, json.dumps(scripts))
+    printed = run(["-c", RUN_BLOCKS], tmp_path, json.dumps(scripts))
+    if shown := [b.code for b in in_language("output") if b.page == page]:
+        assert printed == "".join(shown)
     for number, block in enumerate(b for b in code if "def test_" in b.code):
         file = tmp_path / f"test_{number}.py"
         file.write_text(block.code, encoding="utf-8")
         run(["-m", "pytest", "-q", *ONLY_OUR_PLUGIN, str(file)], tmp_path)
 
 
-def run(arguments: list[str], folder: Path, stdin: str = "") -> None:
+def run(arguments: list[str], folder: Path, stdin: str = "") -> str:
     done = subprocess.run(
         [sys.executable, "-W", "error", *arguments],
         cwd=folder,
@@ -150,6 +152,7 @@ def run(arguments: list[str], folder: Path, stdin: str = "") -> None:
         check=False,
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    return done.stdout
 
 
 @pytest.mark.parametrize("block", in_language("python"), ids=str)

@@ -1,4 +1,4 @@
-"""The table "Differences from a direct call" of docs/otp/actors.md, as code.
+"""The table "Differences from a direct call" of docs/otp/actor-reference.md, as code.
 
 A rule does not excuse a case. It predicts the handle's behaviour, so the rest of the case is still
 compared, and a row that is no longer true fails as well.

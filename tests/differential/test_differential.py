@@ -14,7 +14,7 @@ from tests.differential.allowed import RULES, WITHOUT_RULE
 from tests.differential.cases import Case, for_direct_handle, random_cases
 from tests.differential.compare import Comparer, start_comparer
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/otp/actors.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/otp/actor-reference.md"
 CASES = random_cases(seed=1, count=100)
 
 
