@@ -6,5 +6,6 @@ rebuilds them, with help from `models` and `aliases` (pydantic), `arrays` (numpy
 the annotation (`type_info`) chooses a class, never the data. `rules` validates pydantic dataclasses
 before they are saved. `tagged` is a separate encoding, only for exceptions.
 
-The encodings are storage formats, so later versions must read them: see docs/otp/values.md.
+The encodings are storage formats, so later versions must read them: see
+docs/otp/value-reference.md.
 """

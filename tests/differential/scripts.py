@@ -21,7 +21,7 @@ from typing import NamedTuple
 import otp
 
 ROW = "your script's variables"
-"""In "Differences from `concurrent.futures`", in docs/otp/executor.md."""
+"""In "Differences from `concurrent.futures`", in docs/otp/executor-reference.md."""
 SCRIPT_SECONDS_MAX = 120
 SMALL, LARGE = 3, 40_000
 

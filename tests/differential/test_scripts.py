@@ -22,7 +22,7 @@ def judge(count, fault=""):
 def test_random_scripts_get_the_results_of_the_standard_pool():
     done = judge(6)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert f"\n| {ROW} |" in (ROOT / "docs/otp/executor.md").read_text(encoding="utf-8")
+    assert f"\n| {ROW} |" in (ROOT / "docs/otp/executor-reference.md").read_text(encoding="utf-8")
 
 
 def test_a_snapshot_that_outlives_its_executor_is_found():
