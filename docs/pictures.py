@@ -116,10 +116,10 @@ def top() -> None:
     """The tree of the README in `otp top`."""
     with tempfile.TemporaryDirectory(prefix="otp") as folder:
         readme_project(folder)
-        run, other = Terminal(90, 40, folder), Terminal(90, 14, folder)
+        run, other = Terminal(90, 40, folder), Terminal(90, 16, folder)
         try:
             run.type("otp run shop.yaml")
-            run.wait(lambda shown: "shop/worker/1: started" in shown)
+            run.wait(lambda shown: "shop/jobs: started" in shown)
             other.type("clear; otp top")
             other.wait(lambda shown: re.search(r"web +running .*\d", shown) is not None)
             save("top", "otp top", other.screen(), 90)

@@ -22,6 +22,7 @@ from tests.ports import ports_in_a_row
 
 ROOT = Path(__file__).resolve().parent.parent
 README = (ROOT / "README.md").read_text(encoding="utf-8")
+START = (ROOT / "docs/otp/getting-started.md").read_text(encoding="utf-8")
 PACKAGES_MAX = 11
 COMMAND_SECONDS_MAX = 110
 
@@ -68,8 +69,8 @@ def project(tmp_path):
         yield Project(tmp_path, runs)
 
 
-def examples(language):
-    return re.findall(rf"^```{language}\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)
+def examples(language, page=README):
+    return re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
 
 
 def check_contents(project):
@@ -85,15 +86,15 @@ def check_contents(project):
 
 
 def check_readme(project):
-    app, cart, *scripts = examples("python")
+    app, *scripts = examples("python")
     assert scripts
     port = f":{ports_in_a_row(1)}"
     (project.folder / "app.py").write_text(app)
-    (project.folder / "cart.py").write_text(cart)
+    (project.folder / "cart.py").write_text(examples("python", START)[-1])
     (project.folder / "shop.yaml").write_text(examples("yaml")[0].replace(":8000", port))
     # gunicorn keeps its own environment, so it cannot supply a package that we forgot.
     (project.bin / "gunicorn").symlink_to(Path(sys.executable).with_name("gunicorn"))
-    session = "".join(examples("console"))
+    session = "".join([*examples("console"), examples("console", START)[-1]])
     shell = ("env", "no_proxy=*", f"HOME={project.folder}", "bash", "-c")
     try:
         for step in session.replace(":8000", port).split("$ ")[1:]:
@@ -121,7 +122,23 @@ def test_from_a_wheel_and_then_with_extras(project):
     project.run("python", "-c", "import otp.copies.etcd, otp.web.site")
 
 
+def git_urls():
+    """The sources that "Getting started" installs without a clone."""
+    shown = re.findall(r'pip install "([^"]*git\+URL[^"]*)"', START)
+    return [source.replace("URL", ROOT.as_uri()) for source in shown]
+
+
+def test_the_full_distribution_from_a_git_url(project):
+    full, _ = git_urls()
+    project.pip("install", "--no-compile", "--no-deps", full)
+    (installed,) = metadata.distributions(path=[str(project.packages)])
+    assert installed.name == "ballot-otp"
+    assert {"otp/__init__.py", "ballot/__init__.py"} <= set(map(str, installed.files))
+    assert (project.bin / "otp").exists() and (project.bin / "ballot").exists()
+
+
 def test_from_a_git_url(project):
-    project.install(f"git+{ROOT.as_uri()}#subdirectory=deploy/otp-only")
+    _, alone = git_urls()
+    project.install(alone)
     check_contents(project)
     check_readme(project)

@@ -1,4 +1,7 @@
-"""The README's commands, typed as it shows them. `test_docs.py` runs its Python."""
+"""The commands of the README, and the deploy of "Getting started", typed as they are shown.
+
+`test_docs.py` runs their Python.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,16 @@ import pytest
 from benchmarks.manual.pages import recovery_times
 from tests.ports import ports_in_a_row
 from tests.test_docs import BLOCKS, ROOT, TEXTS
+from tests.test_tutorial import check_kill, restarts_in_picture
 
 README = TEXTS["README.md"]
-LINES_MAX = 169
+START = "docs/otp/getting-started.md"
+LINES_MAX = 150
 SECONDS_MAX = 60
 
 
-def code(language):
-    return [b.code for b in BLOCKS if b.page == "README.md" and b.language == language]
+def code(language, page="README.md"):
+    return [b.code for b in BLOCKS if b.page == page and b.language == language]
 
 
 def test_it_is_short():
@@ -43,7 +48,7 @@ def project(tmp_path):
     """The files of the examples, on a free port. Yields its address and a shell."""
     address = f"127.0.0.1:{ports_in_a_row(1)}"
     (tmp_path / "app.py").write_text(code("python")[0])
-    (tmp_path / "cart.py").write_text(code("python")[1])
+    (tmp_path / "cart.py").write_text(code("python", START)[-1])
     (tmp_path / "shop.yaml").write_text(code("yaml")[0].replace("127.0.0.1:8000", address))
     with tempfile.TemporaryDirectory(prefix="otp") as runs:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
@@ -76,7 +81,9 @@ def requests_until(done, address):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("session", code("console"), ids=["web app", "actor"])
+@pytest.mark.parametrize(
+    "session", [*code("console"), code("console", START)[-1]], ids=["web app", "actor"]
+)
 def test_the_sessions_work_as_shown(project, session):
     address, shell = project
     for step in session.split("$ ")[1:]:
@@ -92,3 +99,12 @@ def test_the_sessions_work_as_shown(project, session):
         assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
         assert done.stdout == shown or not shown, line
         assert visitor is None or set(visitor.result()) <= {b"Hello\n", b"Hello again\n"}
+
+
+@pytest.mark.long
+def test_a_crash_restarts_what_the_picture_shows(project):
+    _, shell = project
+    assert shell("otp run -d shop.yaml").returncode == 0
+    shown = {f"shop/jobs/{name}" for name in restarts_in_picture("tree.svg")}
+    check_kill(shell, "jobs/queue", shown)
+    check_kill(shell, "jobs/worker/0", {"shop/jobs/worker/0"})
