@@ -219,3 +219,12 @@ def test_three_nodes(project):
         (script,) = blocks("Deploy three nodes", "sh")
         shell(project, SSH + script.replace("/srv/shop/", ""))
         assert [machine.versions("carts") for machine in machines.values()] == [[42]] * 3
+
+        for machine in machines.values():
+            machine.release(43)
+        (machines["b"].folder / "releases/43/shop.py").write_text("import no_such_module")
+        with pytest.raises(subprocess.CalledProcessError):
+            shell(project, SSH + script.replace("/srv/shop/releases/42", "releases/43"))
+        assert [machine.versions("carts") for machine in machines.values()] == [[43], [42], [42]]
+        assert machines["a"].otp("rollback").returncode == 0
+        assert machines["a"].versions("carts") == [42]

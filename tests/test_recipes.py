@@ -1,0 +1,367 @@
+"""Takes recipes for production from their pages, and runs each through the failure that it is for.
+
+PROMISES.md lists them, together with the recipes that other files test.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from functools import partial
+
+import pytest
+import yaml
+
+import otp
+from otp.testing import eventually
+from tests.otp.alerts.monitor import Monitor
+from tests.ports import ports_in_a_row
+from tests.shop.deployment import shell_environment
+from tests.system.processes.test_ready import READY, probe
+from tests.system.singletons.nodes import NAMES, three_nodes
+from tests.test_docs import BLOCKS
+
+pytestmark = pytest.mark.long
+
+SECONDS_MAX = 120
+BANK = """
+import otp
+
+class Account(otp.Durable):
+    balance: int = 0
+    def deposit(self, amount: int) -> int:
+        self.balance += amount
+        return self.balance
+    def read(self) -> int:
+        return self.balance
+"""
+CALL = "otp call --timeout 60"
+SLOW_CRASHES_COUNT = {"max_seconds": 3600}
+"""On a busy machine, crashes may be too far apart for the default."""
+
+
+def wait_until(condition, **options):
+    """Polls slowly, since most conditions here start a process."""
+
+    def after_a_pause():
+        time.sleep(0.5)  # noqa: TID251 - the pause between two polls
+        return condition()
+
+    options.setdefault("what", getattr(condition, "__name__", ""))
+    return eventually(after_a_pause, within=SECONDS_MAX, **options)
+
+
+def recipe(page, words):
+    """Returns the first block of code on a page of docs/otp that has these words."""
+    found = [one.code for one in BLOCKS if one.page == f"docs/otp/{page}" and words in one.code]
+    assert found, f"{page} has no block with {words!r}"
+    return found[0]
+
+
+def not_due_soon(tree):
+    """Moves a nightly job to another hour, so that only the test starts it."""
+    assert '"30 2 * * *"' in tree
+    return tree.replace('"30 2 * * *"', f'"30 {(time.localtime().tm_hour + 12) % 24} * * *"')
+
+
+class Machine:
+    """A project folder, and a shell that sees no other nodes."""
+
+    def __init__(self, folder, runs):
+        self.folder = folder
+        self.env = shell_environment(runs)
+        self.env["PATH"] = f"{folder / 'bin'}:{self.env['PATH']}"
+        self.env |= {"XDG_STATE_HOME": str(folder / "state"), "no_proxy": "127.0.0.1"}
+        (folder / "bin").mkdir()
+        (folder / "bank.py").write_text(BANK)
+
+    def install(self, name, script):
+        """Puts a stand-in for a program on the PATH."""
+        file = self.folder / "bin" / name
+        file.write_text(f"#!/bin/sh\n{script}\n")
+        file.chmod(0o755)
+
+    def attempt(self, script):
+        return subprocess.run(
+            ["sh", "-ec", script],
+            cwd=self.folder,
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=SECONDS_MAX,
+            check=False,
+        )
+
+    def type(self, script):
+        done = self.attempt(script)
+        assert done.returncode == 0, f"{script}\n{done.stdout}"
+        return done.stdout
+
+    def write_tree(self, text):
+        (self.folder / "supervisors.yaml").write_text(text)
+
+    def wait_for_mail(self, text):
+        mails = self.folder / "mails"
+        wait_until(lambda: mails.exists() and text in mails.read_text(), what=text)
+
+
+@pytest.fixture
+def machine(otp_disk_path):
+    with tempfile.TemporaryDirectory(prefix="otp") as runs:
+        made = Machine(otp_disk_path, runs)
+        made.install("mail", f'echo "$*: $(cat)" >> {otp_disk_path}/mails')
+        made.install("gunicorn", f"test -e {otp_disk_path}/broken && exit 1; exec sleep 1000")
+        yield made
+        made.attempt("otp stop || true; test ! -d rehearsal || otp stop --name rehearsal")
+
+
+# ---------------------------------------------------------------- alerts
+
+
+def has_skipped_the_ping(test_alert):
+    return re.search(r'"ping": ?"skipped"', test_alert.stdout)
+
+
+def test_a_server_that_keeps_crashing_is_mailed_and_stops_the_pings(machine):
+    """Both recipes share one node: `alerts`, and `on_give_up`."""
+    tree = yaml.safe_load(recipe("alerts.md", "ping_file"))
+    tree["node"] |= yaml.safe_load(recipe("logs-and-metrics.md", "on_give_up"))["node"]
+    url = machine.folder / "ping-url"
+    tree["node"]["alerts"] |= {"ping_file": str(url), "every": 1}
+    machine.write_tree(yaml.safe_dump(tree | SLOW_CRASHES_COUNT))
+    with Monitor() as monitor:
+        url.touch(0o600)
+        url.write_text(f"{monitor.url}\n")
+        machine.type("otp run -d")
+        monitor.wait_for_pings()
+
+        machine.type("touch broken; otp signal web KILL")
+        machine.wait_for_mail("-s shop/web is down ops@example.org: ")
+        machine.wait_for_mail("-s shop: alert ops@example.org: shop on ")
+        machine.wait_for_mail("\nshop/web: ")
+        wait_until(lambda: has_skipped_the_ping(machine.attempt("otp test-alert --json")))
+
+
+def fires(folder, alert, before, after):
+    """Asks promtool about a node that serves the page `before` for ten minutes, and then `after`.
+
+    A page of None is a failed scrape. Without `alert`, it asks whether all rules stay silent.
+    """
+
+    def samples(page):
+        lines = (line for line in (page or "").splitlines() if not line.startswith("#"))
+        return dict(line.rsplit(" ", 1) for line in lines) | {'up{job="otp"}': int(bool(page))}
+
+    old, new = samples(before), samples(after)
+    series = []
+    for name in old | new:
+        values = [old.get(name, "_")] * 10 + ([new[name]] * 10 if name in new else ["stale"])
+        series.append({"series": name, "values": " ".join(map(str, values))})
+    query = f'group(ALERTS{{alertname="{alert}", alertstate="firing"}})' if alert else "ALERTS"
+    expected = [{"labels": "{}", "value": 1}] if alert else []
+    question = {"expr": query, "eval_time": "17m", "exp_samples": expected}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [question]}
+    (folder / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
+    command = ["promtool", "test", "rules", "test.yaml"]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return True
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
+def test_each_rule_for_prometheus_fires_on_the_metrics_of_its_failure(otp_disk_path):
+    rules = recipe("logs-and-metrics.md", "groups:")
+    (otp_disk_path / "rules.yaml").write_text(rules)
+    sleep = ["sleep", "1000"]
+    durable = {"dir": "data", "copies": 3, "shards": 1, "records_file": f"{otp_disk_path}/shards"}
+    children = [
+        {"id": "accounts", "start": "tests.chaos.durable.bank:Account", "durable": durable},
+        {"id": "migrate", "command": ["true"], "ready": "exit"},
+        {"id": "job", "command": ["false"], "restart": "never", "autostart": False},
+        {"id": "web", "command": sleep, "restart": "never"},
+        {"id": "pool", "max_restarts": 0, "children": [{"id": "worker", "command": sleep}]},
+    ]
+    with three_nodes(otp_disk_path, *children, lease=30, start="") as nodes:
+        taken = {int(tree["node"]["listen"].rpartition(":")[2]) for tree in nodes.trees.values()}
+        first = ports_in_a_row(4)
+        port = min({*range(first, first + 4)} - taken)
+        nodes.trees["a"]["node"]["metrics"] = f"127.0.0.1:{port}"
+        nodes.start()
+
+        def scrape():
+            return probe(port, "metrics")[1] if nodes.processes["a"].poll() is None else None
+
+        def is_silent():
+            assert probe(port) == READY
+            page = scrape()
+            assert "durable_shard_writer{" in page
+            return fires(otp_disk_path, "", page, page) and page
+
+        def has_fired(alert):
+            return fires(otp_disk_path, alert, healthy, scrape())
+
+        healthy = wait_until(is_silent, ignoring=(AssertionError, OSError))
+        failures = {
+            "GaveUp": lambda: nodes["a"].kill("pool/worker"),
+            "ChildDown": lambda: nodes["a"].kill("web"),
+            "Warning": lambda: nodes.command("a", "start", "job"),
+            "CopyMissing": lambda: nodes.kill("c"),
+            "ShardDown": lambda: nodes.kill("b"),
+            "NodeDown": lambda: nodes.kill("a"),
+        }
+        assert set(failures) == set(re.findall(r"alert: (\w+)", rules))
+        for alert, fail in failures.items():
+            fail()
+            wait_until(partial(has_fired, alert), what=alert, ignoring=(AssertionError,))
+
+
+# ---------------------------------------------------------------- containers
+
+
+def test_the_health_check_of_the_image_fails_without_a_volume_a_child_or_the_node(machine):
+    """Runs the image's `CMD` and `HEALTHCHECK` as plain processes, without a container engine."""
+    image = recipe("systemd-and-containers.md", "HEALTHCHECK")
+    (check,) = re.findall(r"^HEALTHCHECK .*? CMD (.+)$", image, re.M)
+    (command,) = re.findall(r"^CMD (.+)$", image, re.M)
+    (init,) = re.findall(r"docker exec shop (.+)", recipe("systemd-and-containers.md", "--init"))
+    children = [
+        {"id": "accounts", "start": "bank:Account", "durable": {"dir": "data", "protect": True}},
+        {"id": "web", "command": ["gunicorn"]},
+    ]
+    tree = {"id": "shop", "give_up": "wait 1h", "children": children}
+    machine.write_tree(json.dumps(tree | SLOW_CRASHES_COUNT))
+
+    def wait_for_health(code, text):
+        def matches():
+            done = machine.attempt(check)
+            assert done.returncode == code and text in done.stdout, done
+            return True
+
+        wait_until(matches, ignoring=(AssertionError,))
+
+    with subprocess.Popen(json.loads(command), cwd=machine.folder, env=machine.env) as node:
+        try:
+            wait_for_health(1, "--init")
+            wait_until(lambda: machine.type(init) or True, ignoring=(AssertionError,))
+            wait_for_health(0, "")
+            machine.type("touch broken; otp signal web KILL")
+            wait_for_health(1, "shop/web")
+        finally:
+            node.terminate()
+    assert machine.attempt(check).returncode == 1
+
+
+# ---------------------------------------------------------------- backups
+
+
+def test_the_nightly_backup_survives_a_rehearsal_and_the_loss_of_the_data(machine):
+    def here(text):
+        return text.replace("/srv/shop", str(machine.folder))
+
+    def has_backed_up():
+        """On a busy machine, a backup can fail because the shards do not pause in time."""
+        result = machine.attempt("otp jobs").stdout.rstrip()
+        if "exit code" in result:
+            machine.attempt("otp start backup")
+        return result.endswith(" ok")
+
+    machine.write_tree(not_due_soon(here(recipe("durable-backups.md", "id: backup"))))
+    machine.type(f"otp run -d; {CALL} via:accounts:ann deposit amount=5; otp start backup")
+    wait_until(has_backed_up)
+    (backup,) = machine.folder.glob("backups/*.zip")
+    assert machine.type(f"{CALL} via:accounts:ann deposit amount=1") == "6\n"
+
+    machine.type(
+        "mkdir -p rehearsal releases/1; cp bank.py releases/1; ln -s releases/1 current\n"
+        f"ln -s {sys.prefix} releases/1/.venv"
+    )
+    rehearsal = here(recipe("durable-backups.md", "name: rehearsal"))
+    (machine.folder / "rehearsal/supervisors.yaml").write_text(rehearsal)
+    steps = here(recipe("durable-backups.md", "--name rehearsal --restore"))
+    steps = steps.replace("Mon.zip", backup.name).replace("otp call", CALL)
+    assert "5" in machine.type(f"cd rehearsal\n{steps}").splitlines()
+    assert machine.type(f"{CALL} via:accounts:ann read") == "6\n"
+
+    steps = recipe("durable-backups.md", "otp run -d --only").replace("Mon.zip", backup.name)
+    machine.type(steps)
+    assert machine.type(f"{CALL} via:accounts:ann read") == "5\n"
+
+
+# ---------------------------------------------------------------- Kubernetes
+
+
+def test_pods_back_up_while_one_is_away_and_ping_only_while_all_is_well(machine, monkeypatch):
+    """Each pod is a process, and a file stands in for the Leases."""
+    folder = machine.folder
+    backup = not_due_soon(recipe("kubernetes.md", "id: backup")).replace("/tmp/", f"{folder}/")
+    (job,) = yaml.safe_load(backup)["children"]
+    alerts = recipe("kubernetes.md", "ping_file").replace("/alerts/", f"{folder}/alerts/")
+    alerts = yaml.safe_load(alerts.replace("${POD}", "${NAME}"))["node"]["alerts"]
+    durable = {"dir": "data", "copies": 3, "shards": 1, "records_file": f"{folder}/shards"}
+    accounts = {"id": "accounts", "start": "bank:Account", "durable": durable}
+    machine.install(
+        "upload", f'cp "$1" {folder}/bucket/new && mv {folder}/bucket/new {folder}/bucket/shop.zip'
+    )
+    for name in ("PATH", "no_proxy"):
+        monkeypatch.setenv(name, machine.env[name])
+    # As the kubelet mounts a Secret: each key is a link into a hidden folder.
+    (folder / "alerts/..data").mkdir(parents=True)
+    with ExitStack() as stack:
+        nodes = stack.enter_context(three_nodes(folder, accounts, job, lease=30, start=""))
+        monitors = {name: stack.enter_context(Monitor()) for name in NAMES}
+        for name, tree in nodes.trees.items():
+            (folder / name / "bank.py").write_text(BANK)
+            (folder / "alerts/..data" / name).write_text(monitors[name].url)
+            (folder / "alerts" / name).symlink_to(f"..data/{name}")
+            del tree["node"]["peers"]
+            tree["node"]["cluster"]["discover"] = True
+            tree["node"]["alerts"] = alerts | {"every": 1}
+
+        def is_silent(name):
+            return has_skipped_the_ping(nodes.command(name, "test-alert", "--json"))
+
+        def has_failed_job(name):
+            return any(one.kind == "failed_job" for one in nodes[name].status().warnings)
+
+        def start_backup():
+            return any(nodes.command(name, "start", "backup").returncode == 0 for name in "bc")
+
+        def repeat_a_failed_backup():
+            """On a busy machine, the shard may not pause in time."""
+            if has_failed_job("b"):
+                start_backup()
+
+        def all_have_pinged():
+            return all(monitor.pings for monitor in monitors.values())
+
+        nodes.start("a")  # first, so that it gets the job
+        nodes.start("bc")
+        wait_until(all_have_pinged)
+        words = ("call", "--timeout", "50", "via:accounts:ann", "deposit", "amount=5")
+        assert nodes.command("a", *words).stdout == "5\n"
+
+        nodes.stop("a")
+        wait_until(lambda: is_silent("b") and is_silent("c"))
+        wait_until(start_backup)  # its upload fails, since there is no bucket
+        wait_until(lambda: has_failed_job("b") and has_failed_job("c"), ignoring=(otp.OtpError,))
+        (folder / "bucket").mkdir()
+        uploaded = (folder / "bucket/shop.zip").exists
+        wait_until(lambda: uploaded() or repeat_a_failed_backup(), ignoring=(otp.OtpError,))
+
+        for monitor in monitors.values():
+            monitor.pings.clear()
+        nodes.start("a")
+        wait_until(lambda: all_have_pinged() or repeat_a_failed_backup(), ignoring=(otp.OtpError,))
+
+    alone = accounts | {"durable": {"dir": "data"}}
+    machine.write_tree(json.dumps({"id": "root", "children": [alone]}))
+    machine.type("otp run -d; otp durable --restore bucket/shop.zip")
+    assert machine.type(f"{CALL} via:accounts:ann read") == "5\n"
