@@ -1,8 +1,9 @@
-"""The tests that PROMISES.md names exist, and `make test` runs them."""
+"""The tests that PROMISES.md names exist, and `make test` runs them. Recipes name their target."""
 
 from __future__ import annotations
 
 import ast
+import re
 from functools import cache
 from pathlib import Path
 
@@ -13,6 +14,13 @@ from tests.plugins.promises import promised_tests
 TESTS = Path(__file__).resolve().parent
 NAMED = promised_tests(TESTS)
 LONG = "pytest.mark.long"
+OTHER_TARGETS = {
+    "libraries/": "make test-libraries",
+    "server/": "make test-server",
+    "kubernetes/": "make test-kubernetes",
+    "otp/durable/cluster/test_kubernetes_recovery.py": "make test-kubernetes",
+    "chaos/": "make soak",
+}
 SKIPPING = """
 import pytest
 
@@ -50,6 +58,29 @@ def test_the_witness_of_a_promise_is_quick() -> None:
         if not (function in quick_tests(file) if function else quick_tests(file))
     ]
     assert missing_or_long == []
+
+
+def target_of(file: str, function: str) -> str:
+    """Returns the command that runs a test, or "" if there is no such test."""
+    if not re.search(rf"^ *def {function}\(", (TESTS / file).read_text(encoding="utf-8"), re.M):
+        return ""
+    for start, target in OTHER_TARGETS.items():
+        if file.startswith(start):
+            return target
+    return "make test" if function in quick_tests(file) else "make test-long"
+
+
+def test_each_recipe_has_a_page_and_a_test_or_says_that_it_has_none() -> None:
+    text = (TESTS / "PROMISES.md").read_text(encoding="utf-8")
+    section = text.partition("\n## Recipes for production\n")[2].partition("\n## ")[0]
+    _, *rows = re.findall(r"^\| (.+) \|$", section, re.M)
+    assert len(rows) > 20
+    for row in rows:
+        page, _, _, test, how = row.split(" | ")
+        assert (TESTS.parent / "docs/otp" / page.strip("`")).exists(), row
+        if test != "**not tested**":
+            target = target_of(*test.strip("`").split("::"))
+            assert target and how.startswith(f"`{target}`"), row
 
 
 def test_the_list_is_read() -> None:
