@@ -44,11 +44,12 @@ html_copy_source = False
 html_theme_options = {"navigation_with_keys": True}
 
 NAMES = "|".join(otp.__all__)
-PUBLIC = re.compile(rf"otp\.({NAMES})(?:\(\))?|((?=[A-Z])(?:{NAMES}))")
+NAME = rf"(?:{NAMES})(?:\.\w+)?"
+PUBLIC = re.compile(rf"otp\.({NAME})(?:\(\))?|((?=[A-Z]){NAME})")
 
 
 class LinkNames(SphinxTransform):
-    """Turns `ChildSpec` or `otp.ChildSpec` in a text into a link to its reference."""
+    """Turns `ChildSpec`, `otp.ChildSpec` or `Node.ref` in a text into a link to its reference."""
 
     default_priority = 600
 

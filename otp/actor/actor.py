@@ -44,6 +44,19 @@ class Actor:
     background task crashes the actor: the supervisor then starts a new one, which runs `__init__`
     again.
 
+    These class attributes change how it runs:
+
+    - `concurrency`: how many methods can run at once, 1 by default. More need an `async def`.
+    - `call_timeout`: the time limit for a call in seconds, none by default. When it expires, an
+      `async def` is cancelled, and the process of a plain `def` is killed.
+    - `refuses`: the exceptions that are passed to the caller, all by default. Any other exception
+      crashes the actor.
+    - `stream_timeout`: the seconds after which an unread stream is closed, 60 by default.
+    - `idle_timeout`: the idle seconds after which `on_message` receives an `otp.Timeout`.
+    - `trap_exit`: if True, the exit of a linked process arrives as `otp.Exit` in `on_message`.
+
+    `self.otp` has timers (`after`, `every`), handles of other actors (`ref`) and monitors.
+
     A class that defines both `on_hand_over(self)` and `on_take_over(self, state)` keeps its state
     in a deploy: the second gets what the first has returned in the old process.
 
@@ -72,10 +85,16 @@ class Actor:
     """The server that hosts this actor: timers, handles of other actors, monitors and more."""
 
     def on_start(self) -> Any:
-        """Runs after `__init__`. The actor is ready once this returns. May be `async`."""
+        """Runs after `__init__`. The actor is ready once this returns. May be `async`.
+
+        Use it for setup that must be awaited. If it raises, the start of the child fails.
+        """
 
     def on_stop(self, reason: Reason, /) -> Any:
-        """Runs before the actor exits, even after a crash, but not after a kill. May be `async`."""
+        """Runs before the actor exits, even after a crash, but not after a kill. May be `async`.
+
+        `reason` says why: its `kind` is "shutdown" if the supervisor stops the actor.
+        """
 
     def on_message(self, message: Any, /) -> Any:
         """Handles other messages: those from `send`, `otp.Down`, `otp.Exit` and `otp.Timeout`.

@@ -35,7 +35,14 @@ Waited_co = TypeVar("Waited_co", covariant=True)
 Ref: TypeAlias = Annotated[A, "a handle whose methods block"]
 """`otp.Ref[Model]` is the type of a handle whose methods block."""
 AsyncRef: TypeAlias = type[A]
-"""`otp.AsyncRef[Model]` is the type of a handle whose methods are awaited."""
+"""`otp.AsyncRef[Model]` is the type of a handle whose methods are awaited::
+
+    calculator: otp.AsyncRef[Calculator] = node.ref(Calculator, "calculator")
+    assert await calculator.add(2, 3) == 5
+
+`ref` of an asyncio node returns one, as does `self.otp.aio_ref` in an actor. Type checkers need
+`@otp.method` on the methods that you call through it.
+"""
 
 _Coroutine: TypeAlias = Coroutine[Any, Any, R]
 _Items: TypeAlias = Generator[R, None, None]
@@ -132,7 +139,15 @@ class _Decorator(Protocol):
 
 
 def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: int = 0) -> Any:
-    """Marks a method of an actor: `@otp.method`, or `@otp.method(timeout=60)`.
+    """Marks a method of an actor, with or without options::
+
+        class Report(otp.Actor):
+            @otp.method(timeout=60)
+            def total(self, amounts: list[int]) -> int:
+                return sum(amounts)
+
+        node.start_child("/", otp.ChildSpec("report", Report))
+        assert node.ref(Report, "report").total([1, 2]) == 3
 
     `timeout` is the default of its callers, in seconds. Without that, only type checkers need the
     mark: for asyncio callers, `.cast` and `.wait`. The method stays an ordinary function.
@@ -150,6 +165,9 @@ def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: 
     current `await`, even inside a `finally` that it has already reached. Timeouts still apply to
     each item. The reader finishes its batch before it notices that the stream was closed or the
     actor has exited.
+
+    Raises ValueError for an invalid `timeout` or `prefetch`, and TypeError for `prefetch` on a
+    method that is not a generator.
     """
     if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
         raise ValueError(
@@ -177,3 +195,9 @@ def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: 
 
 _method.__name__ = _method.__qualname__ = "method"
 method: _Decorator = _method
+"""Marks a method of an actor: `@otp.method`, or `@otp.method(timeout=60)`.
+
+`timeout` is the default of its callers, in seconds. `prefetch` lets a generator run up to that many
+items ahead of its reader. An invalid value raises ValueError. Without options, only type checkers
+need the mark: for asyncio callers, `.cast` and `.wait`.
+"""

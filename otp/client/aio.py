@@ -206,7 +206,21 @@ class AsyncNode(AsyncNames):
     @overload
     async def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any: ...
     async def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any:
-        """Sends a request and waits for the reply, at most `timeout` seconds. See `Client.call`."""
+        """Sends a request to a process, and returns the reply of its `handle_call`::
+
+            await node.call("cache", Put("colour", "red"))
+            assert await node.call("cache", Get("colour"), timeout=30) == "red"
+
+        `to` is a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b.
+        `timeout` is the longest wait, in seconds. The call raises:
+
+        - NoProcess if no process has this address, and Overloaded if a queue is full. The request
+          has not run.
+        - CallTimeout if no reply arrives in time, ServerDown if the server exits first, and
+          NodeDown or Disconnected if a connection is lost. The request may have run.
+        - Undecodable if the request or the reply does not have the annotated type.
+        - An exception of the handler, if the server lists it in `refuses`.
+        """
         return await self.client.call(to, request, timeout=timeout)
 
     def ref(
@@ -219,31 +233,95 @@ class AsyncNode(AsyncNames):
         request_id: str | None = None,
         direct: bool = False,
     ) -> type[R]:
-        """Returns a handle to an actor, whose methods and casts you await. See `Client.ref`."""
+        """Returns a handle to the actor at an address, with methods that you await::
+
+            calculator = node.ref(Calculator, "calculator")
+            assert await calculator.add(2, 3) == 5
+
+        - `cls`: the class of the actor. The handle has its public methods.
+        - `to`: a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b.
+        - `timeout`: the longest wait for each call, in seconds. The default is the one set with
+          `otp.method`, or else 5.
+        - `key`: short for the address `otp.Via(to, key)`. An `otp.Durable` needs it.
+        - `request_id`: calls to a durable key with the same id run once, and all get the first
+          answer.
+        - `direct`: only for handles that block. Here, True raises TypeError.
+
+        `await method.cast(...)` does not wait for the method to run. A call raises the exception of
+        the method, or CallTimeout, NoProcess, ServerDown, NodeDown, Disconnected, Overloaded or
+        Undecodable. If the child is being restarted, the call waits for the new process.
+        """
         return self.client.ref(
             cls, to, timeout=timeout, key=key, request_id=request_id, direct=direct
         )
 
     def keys(self, path: str, *, timeout: float = 5.0) -> AsyncIterator[str]:
-        """Iterates over all keys of a durable child, with `async for`. See `Client.keys`."""
+        """Iterates over all keys of the durable child at `path`, in the same order as `sorted`::
+
+            assert "ann" in [key async for key in node.keys("accounts")]
+
+        Keys are read in pages, so the result is not a snapshot: a key that is created or deleted
+        during the iteration may be missing. All other keys appear exactly once.
+
+        Raises NoProcess if there is no such child, and CallTimeout if a page takes longer than
+        `timeout` seconds.
+        """
         return self.client.keys(path, timeout=timeout)
 
     def states(
         self, cls: type[R], path: str, *, after: str = "", timeout: float = 5.0
     ) -> AsyncIterator[tuple[str, R]]:
-        """Iterates over the keys and objects of a durable child. See `Client.states`."""
+        """Iterates over the keys of the durable child at `path`, each with its object::
+
+            async for key, account in node.states(Account, "accounts"):
+                print(key, account.balance)
+
+        `cls` is the class of the child. The keys are sorted and read in pages, beginning with the
+        first that follows `after`. The objects are local copies, so changing them saves nothing.
+        Only the node's user may read all states.
+
+        Raises NoProcess if there is no such child, and CallTimeout if a page takes longer than
+        `timeout` seconds. Raises Undecodable at a state that the class cannot read.
+        """
         return self.client.states(cls, path, after=after, timeout=timeout)
 
     async def cast(self, to: Address, message: Any) -> None:
-        """Sends a message to `handle_cast`. See `Client.cast`."""
+        """Sends a message to the `handle_cast` of a process, without waiting for it to be handled::
+
+            await node.cast("cache", Forget("colour"))
+
+        `to` is a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b. If the
+        process is down, the message is lost without an error.
+
+        Raises Overloaded if the node has stopped reading messages, and NotRunning or Disconnected
+        if it cannot be reached.
+        """
         await self.client.cast(to, message)
 
     async def send(self, to: Address, message: Any) -> None:
-        """Sends a message to `handle_info`. See `Client.send`."""
+        """Sends a message to the `handle_info` of a process, without waiting for it to be handled::
+
+            await node.send("cache", Expire())
+
+        `to` is a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b. If the
+        process is down, the message is lost without an error.
+
+        Raises Overloaded if the node has stopped reading messages, and NotRunning or Disconnected
+        if it cannot be reached.
+        """
         await self.client.send(to, message)
 
     async def lane(self, to: str, *, timeout: float = 5.0) -> AsyncLane:
-        """Opens a direct connection to a process, for many or large messages. See `Client.lane`."""
+        """Opens a direct connection to the process at `to`, for many or large messages::
+
+            async with await node.lane("cache") as lane:
+                await lane.call(Put("colour", "red"))
+
+        Returns a lane with `call`, `cast` and `send`. Close it after use. It also closes when the
+        process exits, so a restarted process needs a new lane.
+
+        Raises NoProcess if no process has this address, and CallTimeout after `timeout` seconds.
+        """
         return await self.client.lane(to, timeout=timeout)
 
     async def start_task(
@@ -253,7 +331,17 @@ class AsyncNode(AsyncNames):
         supervisor: str = SUPERVISOR,
         link: bool = True,
     ) -> AsyncTask[T]:
-        """Runs a function in a new process. See `Node.start_task`."""
+        """Runs `function(*arguments)` in a new process, and returns the task::
+
+            task = await node.start_task(pow, 2, 10)
+            assert await task.result() == 1024
+
+        `supervisor` is the path of an `otp.task_supervisor` in the tree. The task is killed when
+        this process exits, unless `link` is False.
+
+        Raises NoProcess if there is no such supervisor, and any error from pickling the function.
+        If the function fails, the task's `result` raises TaskFailed.
+        """
         return await self._tasks.start(function, *arguments, supervisor=supervisor, link=link)
 
     def async_stream(
@@ -268,7 +356,21 @@ class AsyncNode(AsyncNames):
         supervisor: str = SUPERVISOR,
         reuse: bool = True,
     ) -> AsyncIterator[Any]:
-        """Runs a function for each item. See `Node.async_stream`."""
+        """Runs `function(item)` for each item in other processes, and yields the results::
+
+            results = node.async_stream(abs, [-1, -2], max_concurrency=1)
+            assert [result async for result in results] == [1, 2]
+
+        Up to `max_concurrency` processes run at the same time (None: one per processor). Each
+        process handles items one at a time, or only a single item with `reuse=False`. Results come
+        in the order of the items, or with `ordered=False` as soon as they arrive.
+
+        If an item raises, crashes its process or takes longer than `timeout` seconds, only that
+        item fails. No item runs twice. The first failure is raised and cancels the stream. With
+        `return_exceptions`, failures are yielded instead. `TaskFailed` names the item.
+
+        The items may also come from an async iterator.
+        """
         return self._tasks.stream(
             function,
             items,
@@ -298,7 +400,13 @@ class AsyncNode(AsyncNames):
     get_childspec = _asks(Node.get_childspec)
 
     async def get_state(self, address: Address, *, timeout: float = 5.0) -> Any:
-        """Returns the state of a server, as its `inspect_state` shows it. See also `otp.sys`."""
+        """Returns the state of a server or an actor: by default, a dict of its attributes::
+
+            assert "values" in await node.get_state("cache")
+
+        A server's `inspect_state` decides what is shown. Raises NoProcess if no process has this
+        address, and CallTimeout after `timeout` seconds. See also `otp.sys`.
+        """
         return await self.call(address, GetState(), timeout=timeout)
 
     def expect(
@@ -310,7 +418,18 @@ class AsyncNode(AsyncNames):
         never: Sequence[Wanted] = (),
         timeout: float = EXPECT_SECONDS,
     ) -> AbstractAsyncContextManager[Expected[Reported]]:
-        """Waits for a report: `async with node.expect(...) as started:`. See `Node.expect`."""
+        """Waits, at the end of the `with` block, for a report that arrives after its start::
+
+            async with node.expect(otp.ChildStarted, "root/cache") as started:
+                old_pid = await node.kill("cache")
+            assert started.report.pid != old_pid
+
+        `kind` is the class of the report, and `path` selects the reports of one child. `count` is
+        the number of reports to wait for (`started.reports`).
+
+        Raises TimeoutError after `timeout` seconds, and Unexpected if a report matches `never`
+        (types, or pairs of a type and a path).
+        """
         return _expecting(
             lambda: self._node.expect(kind, path, count=count, never=never, timeout=timeout),
             timeout,
@@ -319,14 +438,30 @@ class AsyncNode(AsyncNames):
     def expect_each(
         self, *wanted: Wanted, never: Sequence[Wanted] = (), timeout: float = EXPECT_SECONDS
     ) -> AbstractAsyncContextManager[Expected[Report]]:
-        """Waits for several reports: `async with node.expect_each(...):`. See `Node`."""
+        """Waits, at the end of the `with` block, for several reports in any order::
+
+            async with node.expect_each(otp.ChildExited, (otp.ChildStarted, "root/cache")):
+                await node.kill("cache")
+
+        Each of `wanted` is the type of a report, or a pair of a type and a path. `reports` lists
+        the reports in the order of these arguments.
+
+        Raises TimeoutError after `timeout` seconds, and Unexpected if a report matches `never`.
+        """
         return _expecting(
             lambda: self._node.expect_each(*wanted, never=never, timeout=timeout), timeout
         )
 
     @asynccontextmanager
     async def expect_none(self, *never: Wanted, within: float = 0.0) -> AsyncIterator[ExpectedNone]:
-        """Raises Unexpected if such a report arrives. See `Node.expect_none`."""
+        """Raises Unexpected if one of these reports arrives during the `with` block::
+
+            async with node.expect_none((otp.ChildExited, "root/cache")):
+                await node.call("cache", Get("missing"))
+
+        Each of `never` is the type of a report, or a pair of a type and a path. It watches from the
+        start of the block until `within` seconds after its end.
+        """
         expected = self._node.expect_none(*never)
         try:
             await _in_thread(expected.begin)
@@ -340,7 +475,19 @@ class AsyncNode(AsyncNames):
             expected.close()
 
     async def start_dynamic(self, supervisor: str, label: str, **args: Any) -> ChildInfo:
-        """Starts a child of a simple_one_for_one supervisor. See `Node.start_dynamic`."""
+        """Starts a child of a simple_one_for_one supervisor, and returns its `ChildInfo`::
+
+            room = await node.start_dynamic("rooms", "lobby", topic="news")
+            assert await node.ref(Room, room.process).describe() == "news"
+
+        `supervisor` is the path of the supervisor. `args` are added to those of the template.
+        `label` is shown in the tree, and follows the rule for ids: text without spaces, /, @, :, <
+        and >. It is not a registered name, and need not be unique. To find the child again, keep
+        the result's `process`, or let the child register a key.
+
+        The call waits as long as the child may take to become ready. Raises SupervisorError if the
+        child does not start.
+        """
         return await self.control(lambda: self._node.start_dynamic(supervisor, label, **args))
 
     async def stop(self) -> None:
@@ -378,8 +525,8 @@ async def connect(
 ) -> AsyncIterator[AsyncNode]:
     """Connects to a running node, which keeps running after the block::
 
-        async with otp.aio.connect("shop") as node:
-            await node.scale("worker", 8)
+        async with otp.aio.connect("local") as node:  # the name of the node
+            await node.call("cache", Put("colour", "red"))
 
     It finds the node, reconnects and raises as `otp.connect` does.
     """
@@ -397,10 +544,13 @@ async def start(tree: Supervisor, *, log: str = "none", **options: Any) -> Async
     """Starts a node that runs this tree, and stops it at the end of the block::
 
         async with otp.aio.start(tree) as node:
-            await node.call("counter", Add(5))
+            assert await node.call("counter", Add(5)) == 5
 
-    Takes the arguments of `otp.start` and raises the same errors. If the task is cancelled, the
-    node stops as well.
+    `options` are `environ` and the fields of `NodeOptions`, such as `name`. `log` prints the node's
+    reports: "none", "text" or "json" on stderr, or "logging" for the logger "otp".
+
+    Raises SpecError for an invalid tree, and StartError if a child does not start. If the task is
+    cancelled, the node stops as well.
     """
     nodes: list[AsyncNode] = []
     try:

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class AsyncTask(AnyTask[T]):
-    """A function that runs in a supervised process of its own. See `otp.Task`."""
+    """A function that runs in a supervised process. `await node.start_task(...)` returns it."""
 
     _reply: asyncio.Future[None]
 
@@ -41,7 +41,11 @@ class AsyncTask(AnyTask[T]):
         await self._receive(data, error)
 
     async def result(self, timeout: float | None = None) -> T:
-        """Waits for the function's return value. See `otp.Task.result`."""
+        """Waits for the function's return value, indefinitely by default. You can call it again.
+
+        Raises TaskFailed if the function raised or its process was killed. Raises CallTimeout if
+        the task is not done within `timeout` seconds: the task keeps running until you `cancel` it.
+        """
         try:
             async with asyncio.timeout(timeout):
                 while not self.done:

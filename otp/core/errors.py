@@ -25,7 +25,16 @@ def _restore(cls: type[OtpError], args: tuple[Any, ...], state: dict[str, Any]) 
 
 
 class OtpError(Exception):
-    """The base class of all errors of otp."""
+    """The base class of all errors of otp::
+
+        try:
+            node.call("nobody", Get("colour"))
+        except otp.OtpError as error:
+            assert isinstance(error, otp.NoProcess)
+
+    The subclass tells you whether a failed call is safe to repeat. After NoProcess or Overloaded,
+    the request has not run. After CallTimeout, ServerDown or Disconnected, it may have run.
+    """
 
     def __reduce__(self) -> tuple[Any, ...]:
         # By default, pickle passes the message to the constructor, which takes other arguments.

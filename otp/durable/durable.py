@@ -162,6 +162,9 @@ class Durable:
     one run counts. A method should therefore only change its own fields, and leave all other
     effects to `self.otp.later`.
 
+    The class attribute `call_timeout` limits a method to 5 seconds by default. When it expires, the
+    process that holds the key is killed and restarted.
+
     To rename or convert fields, write `class Account(otp.Durable, version=2, upgrade=function)`.
     The function gets the plain values of an older state and its version, and returns the new ones.
 

@@ -150,7 +150,10 @@ class Executor(futures.Executor):
     def submit(
         self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs
     ) -> futures.Future[T]:
-        """Runs `function(*arguments, **keywords)` in a process. See `concurrent.futures`."""
+        """Runs `function(*arguments, **keywords)` in a process, and returns its future.
+
+        The future's `result` raises the function's exception, or TaskFailed if the process dies.
+        """
         future: futures.Future[T] = futures.Future()
         since = time.monotonic()
         if importer.imports_children and not self._run_dir:
@@ -177,7 +180,7 @@ class Executor(futures.Executor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[T]:
-        """Yields `function(item)` for each item. See `concurrent.futures`.
+        """Yields `function(item)` for each item, in the order of the items.
 
         With a `chunksize`, a process receives that many items at a time, which is faster for items
         that take less than a millisecond. A crash still fails only the item that was running. With
@@ -262,7 +265,11 @@ class Executor(futures.Executor):
         thread.run_soon(partial(thread.kill, future))
 
     def kill_workers(self) -> None:
-        """Kills all running calls, cancels the rest and stops accepting new ones. See `kill`."""
+        """Kills all running calls, cancels the rest and stops accepting new ones.
+
+        The killed calls fail with TaskFailed. In a pool that other programs share, nothing is
+        killed.
+        """
         self.shutdown(wait=False, cancel_futures=True)
         if isinstance(self._thread, OwnPoolThread):
             self._thread.run_soon(partial(self._thread.kill, None))
