@@ -18,7 +18,7 @@ import otp
 import otp.aio
 from otp.actor import signatures
 from otp.client.aio_tasks import AsyncTask
-from otp.client.start import _start_in_editors
+from otp.client.start import _InEditors
 from tests.otp import docstring_names as names
 
 pytestmark = pytest.mark.long
@@ -83,7 +83,7 @@ def test_help_explains_the_settings_of_an_actor():
 
 def test_editors_know_every_option_of_start():
     real = inspect.signature(otp.start).parameters
-    shown = dict(inspect.signature(_start_in_editors).parameters)
+    shown = dict(inspect.signature(_InEditors.start).parameters)
     options = {name: shown.pop(name) for name in otp.NodeOptions.__struct_fields__}
     assert list(shown.values()) == list(real.values())
     assert [name for name, one in options.items() if not one.annotation.endswith(" | Any")] == []

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import functools
-from typing import Any, assert_type
-
 import otp
 import otp.aio
 
@@ -28,19 +24,3 @@ async def also_wrong(node: otp.aio.AsyncNode) -> None:
     """The same with asyncio."""
     number: int = await node.call("cache", Get)  # type: ignore[assignment]
     print(number)
-
-
-async def options_of_start(
-    tree: otp.Supervisor, anys: dict[str, Any], objects: dict[str, object], texts: dict[str, str]
-) -> None:
-    """Editors complete the options of `otp.start`, but checkers reject no value for them."""
-    assert_type(otp.start(tree, name="shop", heartbeat="5s"), otp.StartedNode)
-    otp.start(tree, **anys)
-    otp.start(tree, log="text", environ=None, **objects)
-    otp.start(tree, environ=None, **texts)
-    otp.start(tree, name=None, run_dir=objects["folder"], isolation=texts["isolation"], unknown=1)
-    assert_type(functools.partial(otp.start, name="shop")(tree), otp.StartedNode)
-    functools.partial(otp.start, tree, log="text", environ=None, **objects)()
-    await asyncio.to_thread(otp.start, tree, log="text", environ=None, **objects)
-    otp.start(tree, **objects)  # type: ignore[arg-type]
-    otp.start("tree.yaml")  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Actors and handles as type checkers see them. Nothing here runs.
+"""Actors, handles and `otp.start` as type checkers see them. Nothing here runs.
 
 Each line with `type: ignore` is a mistake, and all others are correct. `make lint` fails if mypy
 misses a mistake or reports a correct line, and `test_pyright.py` does the same for pyright.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, NoReturn, TypeVar, assert_type
@@ -382,3 +383,19 @@ async def durable_handles(node: otp.Node, client: otp.AsyncClient) -> None:
     assert_type(await client.ref(Savings, "savings", key="ann").deposit(1), int)
     node.ref(Savings, "savings", key="ann").deposit("1")  # type: ignore[arg-type]
     node.ref(Savings, "savings", key=1)  # type: ignore[arg-type]
+
+
+async def options_of_start(
+    tree: otp.Supervisor, anys: dict[str, Any], objects: dict[str, object], texts: dict[str, str]
+) -> None:
+    """Editors complete the options of `otp.start`, but checkers reject no value for them."""
+    assert_type(otp.start(tree, name="shop", heartbeat="5s"), otp.StartedNode)
+    otp.start(tree, **anys)
+    otp.start(tree, log="text", environ=None, **objects)
+    otp.start(tree, environ=None, **texts)
+    otp.start(tree, name=None, run_dir=objects["folder"], isolation=texts["isolation"], unknown=1)
+    assert_type(functools.partial(otp.start, name="shop")(tree), otp.StartedNode)
+    functools.partial(otp.start, tree, log="text", environ=None, **objects)()
+    await asyncio.to_thread(otp.start, tree, log="text", environ=None, **objects)
+    otp.start(tree, **objects)  # type: ignore[arg-type]
+    otp.start("tree.yaml")  # type: ignore[arg-type]
