@@ -23,7 +23,7 @@ EXCEPTIONS = {
         1,
         "moves a damaged file aside, which the next start can repeat",
     ),
-    "ballot/cli/verify.py": (1, "temporary"),
+    "ballot/files/export/archive.py": (1, "temporary"),
     "ballot/cluster/embedded.py": (4, "each start writes them again"),
     "ballot/cluster/saved_copies.py": (3, "whole folders, which it syncs"),
     "ballot/i18n/catalog.py": (1, "a cache with a checksum"),
