@@ -71,6 +71,11 @@ def test_no_method_sends_its_reader_elsewhere():
     assert [name for name, text in METHODS.items() if not text or POINTER.search(text)] == []
 
 
+def test_each_example_is_indented():
+    """The formatter removes the indent unless text follows. The example is then shown as prose."""
+    assert [name for name, text in DOCSTRINGS.items() if re.search(r"::\n\n\S", text)] == []
+
+
 def test_the_everyday_names_have_examples():
     wanted = [f"{owner}.{n}" for owner, some in WITH_EXAMPLES.items() for n in some.split()]
     assert [name for name in wanted if not INDENTED.search(DOCSTRINGS[name] + "\n")] == []
