@@ -153,6 +153,20 @@ def overlooked_shapes(table: SourceTable, reading: Reading | None) -> Iterator[A
         yield from _as_weighted(_body(table, reading), reading)
 
 
+def may_be_right(table: SourceTable, reading: Reading) -> bool:
+    """Returns whether a reading could be right, although it has overlooked another shape.
+
+    A grid cannot be, if it has one candidate, or leaves out a line or a column of numbers.
+    """
+    if reading.shape != "grid":
+        return True
+    body = _body(table, reading)
+    unused = {*table.all} - {*reading.columns, reading.count} - body.ignored
+    has_numbers = any("number" in body.kinds[j] for j in unused if j > min(reading.columns))
+    has_all_lines = len([*reading.rows()]) == len(body.rows)
+    return len(reading.columns) > 1 and has_all_lines and not has_numbers
+
+
 def _as_totals(body: Body, grid: Reading | None) -> Iterator[Answer]:
     """Yields the ways in which each line belongs to the candidate that it names."""
     listed = [j for j in _unique_columns(body) if _lists_candidates(body.headings[j])]

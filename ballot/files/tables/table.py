@@ -28,6 +28,7 @@ from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
 from ballot.files.tables.ballots import ANSWERS, EXPECTED, TableBallots
 from ballot.files.tables.clear_headings import (
+    may_be_right,
     name_answers,
     overlooked_shapes,
     read_by_headings,
@@ -555,6 +556,7 @@ def _read(table: SourceTable) -> Reading | None:
     clear = None if doubt else reading
     others = [] if is_told else [*other_shapes(table, clear)]
     overlooked = [] if is_told else [*overlooked_shapes(table, clear)]
+    was_clear = not others or bool(reading and _is_implied(reading, others, told))
     others += [one for one in overlooked if all(one.read != other.read for other in others)]
     if doubt:
         known = {*(one.read[:1] for one in doubt.answers), reading and (f"shape={reading.shape}",)}
@@ -571,6 +573,7 @@ def _read(table: SourceTable) -> Reading | None:
             (*first, *others),
             is_sure,
             is_implied=bool(reading and not overlooked and _is_implied(reading, others, told)),
+            has_default=bool(reading and overlooked and was_clear and may_be_right(table, reading)),
         )
     if not doubt:
         return reading and with_weight_note(table, reading)

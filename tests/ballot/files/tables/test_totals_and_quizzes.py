@@ -31,7 +31,7 @@ def load(tmp_path):
 def answered(load, text, words, *read, method="plurality", **options):
     """Returns the result after the answer with these words. Fails if nothing is asked."""
     with pytest.raises(AmbiguousTable) as asked:
-        load(text, *read, method=method, **options)
+        load(text, *read, method=method, confirm_defaults=True, **options)
     (one,) = (each for each in asked.value.doubt.answers if words in each.text)
     return counted(load(text, *read, *one.read, method=one.method or method, **options))
 
@@ -139,3 +139,32 @@ def test_a_comma_within_names_raises_no_question(load):
 def test_a_first_ballot_without_its_number_is_still_a_ballot(load):
     text = "lost,2026-03-01,Ann\n707,2026-03-02,Ben\n708,2026-03-02,Ben\n709,2026-03-03,Cy\n"
     assert counted(load(text)).ballots == 4
+
+
+@pytest.mark.parametrize(
+    ("text", "seats", "winners"),
+    [
+        ("Candidate,Smith,Jones\nAnn,1,0\nBen,1,0\nCleo,0,1\nDan,1,0\n", 1, ("Smith",)),
+        ("Name,Votes,Yes,No\nAnn,9,x,\nBen,31,,x\nCleo,25,x,\n", 1, ("Ben",)),
+        ("Vote\nAnn|Red\nAnn|Red\nAnn|Red\nBo|Blue\nBo|Blue\nCy|Red\n", 2, ("Ann|Red", "Bo|Blue")),
+    ],
+)
+def test_programs_keep_a_reading_that_can_be_right_and_get_a_note(load, text, seats, winners):
+    data = load(text, seats=seats)
+    assert counted(data).winners == winners
+    assert "This decides who wins" in " ".join(data.notes)
+    with pytest.raises(AmbiguousTable):
+        load(text, seats=seats, confirm_defaults=True)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Candidate,In the hall,By proxy\nAnn,1,2\nBen,2,3\n",
+        "Candidate,Saturday,Sunday\nAnn,0,1\nBen,7,19\n",
+        "Candidate,Hall\nAnn,1\nBen,2\n",
+    ],
+)
+def test_programs_get_no_reading_that_cannot_be_right(load, text):
+    with pytest.raises(AmbiguousTable):
+        load(text)
