@@ -30,7 +30,7 @@ VOTERS = "voters.jsonl"
 """Only secret votes have this file."""
 
 _FIRST_NAME = slice(30, 100)
-"""Where a zip file has the name of the first file in it."""
+"""The bytes of a zip file that begin with the name of its first file."""
 
 
 def has_election(file: Path) -> bool:

@@ -16,7 +16,9 @@ from ballot.files.sheets.sheet import read_sheets
 
 EXPECTED = "a table whose first row names the columns, such as name,email"
 
-NAME, EMAIL, WEIGHT = "name", "email", "weight"
+NAME = "name"
+EMAIL = "email"
+WEIGHT = "weight"
 Use = Literal["name", "email", "number", "share", "proxy", "language", ""]
 """What a column is used for."""
 OWNER = re.compile(

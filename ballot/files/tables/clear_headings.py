@@ -61,7 +61,9 @@ def read_quiz(table: SourceTable) -> Reading | None:
 
 def _is_quiz_question(body: Body, j: int) -> bool:
     """Returns whether a column has answers, and the next one their points."""
-    heading, beside, known = body.headings[j], body.headings[j + 1], [*map(key, body.headings)]
+    heading = body.headings[j]
+    beside = body.headings[j + 1]
+    known = [*map(key, body.headings)]
     has_id, has_attempts = _QUIZ_QUESTION.match(heading), "attempt" in known[:j]
     if has_id:
         is_question = has_attempts or number(beside) is not None or is_fraction(beside)

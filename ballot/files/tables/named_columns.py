@@ -771,7 +771,8 @@ def about_several_names(reading: Reading) -> Doubt | None:
         lists = [[*map(key, cell.split(sign))] for cell in cells if cell]
         if sign == "," and _are_two_part_names(lists):
             continue
-        first, later = {names[0] for names in lists}, {n for names in lists for n in names[1:]}
+        first = {names[0] for names in lists}
+        later = {n for names in lists for n in names[1:]}
         tight = (re.search(rf"\S{re.escape(sign)}[^\W\d]", cell) for cell in cells if cell)
         if first & later or (sign != "\n" and mostly(tight) and not are_surnames([*cells])):
             return _about_separator(sign)._replace(has_default=True)

@@ -35,7 +35,7 @@ STATES: dict[MailState, str] = {
 
 
 class UnsentNotice(msgspec.Struct, frozen=True):
-    """What a page says about unsent invitations. A text is empty if it would be about nobody.
+    """The sentences about unsent invitations. A text is empty if it would be about nobody.
 
     `states` says how many are waiting, refused and outdated. `is_late`: some of those that wait
     will still wait at the close. `no_address` is about the others who have no link.
@@ -129,7 +129,8 @@ def _takes_longer(
     store: OfficeStore, server: MailServer, ahead: int, more: int, ms: int, now: int
 ) -> bool:
     """Returns whether the first mails of the queue, and `more` after them, need more time."""
-    first, everything = ahead + more, store.waiting() + more
+    first = ahead + more
+    everything = store.waiting() + more
     first = min(first + first // TURN, everything)  # less urgent ones have their turns
     even_ms = first * Pace(server.per_hour).gap_ms
     # The last hour changes the end by an hour at most, and following each mail takes a while.

@@ -35,7 +35,9 @@ async def recount_page(
     """
     known = counts.closed(known_question(visit, number))
     public = await counts.result(known)
-    sealed, changes, totals = known.sealed, known.stats.candidates, public.totals
+    sealed = known.sealed
+    changes = known.stats.candidates
+    totals = public.totals
     places = {each.id: place for place, each in enumerate(sealed.contest.candidates, start=1)}
     ids = [*offered(sealed, changes, None)]
     gone = tuple(id for id in ids if places[id] in (without or ()))
