@@ -572,7 +572,7 @@ def _read(table: SourceTable) -> Reading | None:
             "The layout of the table is not clear from its cells. How is it laid out?",
             (*first, *others),
             is_sure,
-            is_implied=bool(reading and not overlooked and _is_implied(reading, others, told)),
+            is_implied=was_clear and not overlooked,
             has_default=bool(reading and overlooked and was_clear and may_be_right(table, reading)),
         )
     if not doubt:
