@@ -79,7 +79,7 @@ def test_idle_pods_are_quiet_and_a_stopping_pod_hands_over(tmp_path, pod, proxy)
         wait(job_has_failed)
 
         # A busy machine can delay one start. Without a hand-over, each would wait for the lease.
-        assert min(hand_over(), hand_over()) <= 0.5 * ClusterConfig().lease
+        assert min(hand_over(), hand_over()) <= 0.2 * ClusterConfig().lease
         last = nodes.holder("actor")
         assert {nodes.ref(last, f"via:keys:{key}").node() for key in "abcdefgh"} == {last}
         wait(lambda: "failed" in nodes.command(last, "jobs").stdout)
