@@ -145,6 +145,8 @@ def test_only_the_program_itself_can_say_that_it_is_ready(
         node.kill("server")
         eventually(lambda: row(node, "root/server").state == "unready")
         server = row(node, "root/server").pid
+        # The state appears with the fork, but the program's environment only with its exec.
+        eventually(lambda: "NOTIFY_SOCKET" in psutil.Process(server).environ())
         address = psutil.Process(server).environ()["NOTIFY_SOCKET"]
         forge = CHANGES_USER.replace("signal.pause()", "")
         subprocess.run(
