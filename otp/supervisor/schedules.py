@@ -30,13 +30,24 @@ class LastRuns:
     def __init__(self, file: StateFile) -> None:
         self._file = file
         self._minutes = file.read(dict[str, int])
+        self._planned: dict[str, int] = {}  # not saved, since a stop ends their random delay
 
     def is_due(self, address: str, child: WireChild, now: int) -> bool:
         """Returns whether a job has missed a time since its last one, or is due now."""
         key = _key(address, child)
         if key not in self._minutes:
+            self.cancel(address, child)
             self._save(key, now - 1, lambda: None)
-        return next_run(child.schedule, child.timezone, self._minutes[key]) <= now
+        last = self._planned.get(key, self._minutes[key])
+        return next_run(child.schedule, child.timezone, last) <= now
+
+    def plan(self, address: str, child: WireChild, now: int) -> None:
+        """Notes that one run will stand for all times until now."""
+        self._planned[_key(address, child)] = now
+
+    def cancel(self, address: str, child: WireChild) -> None:
+        """Notes that a planned run will not start, so that it counts as missed."""
+        self._planned.pop(_key(address, child), None)
 
     def add(self, address: str, child: WireChild, now: int, then: Callable[[], None]) -> None:
         """Notes that a job has had its time. `then` follows the write, so no crash repeats it."""
@@ -75,7 +86,6 @@ class Schedules:
         self._report = report
         self._last_runs = last_runs
         self._checked = _minute()
-        self._pending: set[str] = set()  # jobs with `missed: run` whose run is about to start
 
     def start(self) -> None:
         """Waits for the next full minute, and goes on until the node exits."""
@@ -121,16 +131,14 @@ class Schedules:
             if _is_scheduled(supervisor, child) and not supervisor.is_stopping:
                 self._last_runs.add(address, child, max(due, _minute()), run)
             else:
-                self._pending.remove(address)
+                self._last_runs.cancel(address, child)
 
         def run() -> None:
-            self._pending.remove(address)
             if _is_scheduled(supervisor, child):
                 run_job(self._supervisors, supervisor, child.id, self._report)
 
-        if address not in self._pending:
-            self._pending.add(address)
-            self._after_delay(child, record)
+        self._last_runs.plan(address, child, due)
+        self._after_delay(child, record)
 
     def _after_delay(self, child: WireChild, action: Callable[[], None]) -> None:
         if child.random_delay:

@@ -198,3 +198,29 @@ def test_one_missed_run_is_pending_and_is_recorded_when_it_starts(
     assert world.started == ["backup"]
     world.start_node()
     assert world.at(2, 6, day=1) == [] and len(world.delayed) == 1
+
+
+def test_a_delay_beyond_the_interval_costs_no_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    job = msgspec.structs.replace(JOBS[1], missed="run", random_delay=3600.0)
+    world = World(monkeypatch, job)
+    for minute in range(53, 71):
+        world.at(11, minute)
+    assert len(world.delayed) == 4
+    for _, run in reversed(world.delayed):
+        run()
+    assert world.started == ["often"] * 4
+    assert world.at(12, 11) == [] and len(world.delayed) == 4
+
+
+def test_a_run_that_a_stopped_job_left_out_counts_as_missed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = World(monkeypatch, msgspec.structs.replace(BACKUP, random_delay=600.0))
+    world.at(11, 53)
+    world.at(2, 0, day=1)
+    with monkeypatch.context() as stopped:
+        stopped.setattr(world.supervisor, "scheduled", list)
+        world.delayed.pop()[1]()
+    assert world.at(2, 9, day=1) == []
+    world.delayed.pop()[1]()
+    assert world.started == ["backup"]
