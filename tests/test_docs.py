@@ -140,6 +140,19 @@ def test_the_python_of_a_page_runs(page: str, tmp_path: Path) -> None:
         run(["-m", "pytest", "-q", *ONLY_OUR_PLUGIN, str(file)], tmp_path)
 
 
+@pytest.mark.long
+def test_the_fastapi_app_of_the_guide_answers(tmp_path: Path) -> None:
+    pytest.importorskip("fastapi")
+    (app,) = (b.code for b in BLOCKS if b.page == "docs/otp/embed.md" and "FastAPI(" in b.code)
+    (tmp_path / "app.py").write_text(app)
+    visit = (
+        "from fastapi.testclient import TestClient\nfrom app import app\n"
+        "with TestClient(app) as client:\n    print(client.get('/total/1000').text)"
+    )
+    answer = run(["-W", "default", "-c", visit], tmp_path)
+    assert f"prints {answer}" in TEXTS["docs/otp/embed.md"] and answer.strip()
+
+
 def run(arguments: list[str], folder: Path, stdin: str = "") -> str:
     done = subprocess.run(
         [sys.executable, "-W", "error", *arguments],
