@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import asyncio
 import inspect
+import os
 import re
 import textwrap
 import threading
@@ -26,7 +27,9 @@ pytestmark = pytest.mark.long
 POINTER = re.compile(r"(?:\bSee|^Like|[Tt]he same as(?: for)?|Raises as)\s+`[\w.]+`")
 INDENTED = re.compile(r"::\n\n((?: {4}.*\n|\n)+)")
 WITH_EXAMPLES = {
-    "otp.Node": "call ref cast send lane keys states kill expect start_child start_task",
+    "otp.Node": (
+        "call ref cast send lane keys states kill expect start_child start_task deploy reload"
+    ),
     "otp.aio.AsyncNode": "call ref cast send lane keys states expect start_task",
     "otp.GenServer": "call ref cast send send_after monitor link register",
     "otp": "Supervisor ChildSpec Pool start method AsyncRef Request Message From Down OtpError",
@@ -111,13 +114,18 @@ def children_for(code, folder):
 
 
 @pytest.mark.parametrize("code", examples())
-def test_an_example_runs(code, request, tmp_path):
-    scope = {**vars(names), "__name__": "example", "threading": threading}
+def test_an_example_runs(code, request, tmp_path, monkeypatch):
+    scope = {**vars(names), "__name__": "example", "os": os, "threading": threading}
     flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
     compiled = compile(code, "<example>", "exec", flags, dont_inherit=True)
     awaits = compiled.co_flags & inspect.CO_COROUTINE
 
-    if ".start(tree)" in code:
+    if "release=" in code:
+        monkeypatch.chdir(tmp_path)
+        for number in (1, 2):
+            os.makedirs(f"releases/{number}")
+        os.symlink("releases/1", "current")
+    if ".start(tree" in code:
         request.getfixturevalue("home")
         scope["tree"] = otp.Supervisor("root", children=[otp.ChildSpec("counter", names.Counter)])
         asyncio.run(eval(compiled, scope)) if awaits else exec(compiled, scope)
