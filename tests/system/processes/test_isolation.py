@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 import otp
-from otp.testing import Start
+from otp.testing import Start, eventually
 from tests.system import workers as w
 from tests.system.help import family, row
 
@@ -46,7 +46,7 @@ def test_pids_are_those_outside_for_the_node_and_those_inside_for_a_worker(
     node = otp_start(TREE, isolation="pidns")
     counter, program = row(node, "root/counter"), row(node, "root/program")
     assert node.call("counter", w.Pid()) < min(counter.pid, program.pid)
-    assert psutil.Process(program.pid).cmdline() == ["sleep", "1000"]
+    eventually(lambda: psutil.Process(program.pid).cmdline() == ["sleep", "1000"])
     assert {counter.pid, program.pid, row(node, "zygote").pid} < family(node.pid)
     with node.expect(otp.ChildStarted, "root/counter") as started:
         assert node.kill("counter") == counter.pid
