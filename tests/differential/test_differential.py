@@ -39,6 +39,7 @@ def test_each_rule_applies_to_one_of_the_fixed_cases() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer, call_path: str) -> None:
     """The second run leaves out the actors that take the long path in the first one."""
     cases = [

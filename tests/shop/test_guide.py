@@ -21,6 +21,7 @@ BLOCK = re.compile(r"^```(sh|console|python)\n(.*?)^```$", re.M | re.S)
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_the_guide_works_under_load(otp_disk_path):
     pytest.importorskip("fastapi")
     folder = otp_disk_path

@@ -56,7 +56,12 @@ TRIMMED_EVENTS = {
     ("seeds", "events"),
     [
         pytest.param(SEEDS, EVENTS, id="quick"),
-        pytest.param(SEEDS_LONG, EVENTS + RARE_EVENTS, id="long", marks=pytest.mark.long),
+        pytest.param(
+            SEEDS_LONG,
+            EVENTS + RARE_EVENTS,
+            id="long",
+            marks=[pytest.mark.long, pytest.mark.very_long],
+        ),
     ],
 )
 def test_every_guarantee_holds(seeds: Sequence[int], events: Sequence[str]) -> None:

@@ -60,7 +60,12 @@ MUTANTS = {
     ("seeds", "events"),
     [
         pytest.param(range(3), EVENTS + ANSWERS, id="quick"),
-        pytest.param(range(3, 60), EVENTS + RARE_EVENTS, id="long", marks=pytest.mark.long),
+        pytest.param(
+            range(3, 60),
+            EVENTS + RARE_EVENTS,
+            id="long",
+            marks=[pytest.mark.long, pytest.mark.very_long],
+        ),
         pytest.param(range(90, 91), ("manager: wake",), id="repeated swap", marks=pytest.mark.long),
     ],
 )
@@ -75,5 +80,6 @@ def test_sleep_keeps_every_guarantee(seeds: range, events: tuple[str, ...]) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.very_long
 def test_each_broken_rule_of_sleep_is_detected(name: str) -> None:
     assert any(run(seed, (MUTANTS[name],)).problem for seed in range(SEEDS_MAX))

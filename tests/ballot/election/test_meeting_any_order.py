@@ -478,7 +478,7 @@ def hold(seed, *, secret):
     [
         (200, False),
         (25, True),
-        pytest.param(5_000, False, marks=pytest.mark.long),
+        pytest.param(5_000, False, marks=[pytest.mark.long, pytest.mark.very_long]),
         pytest.param(150, True, marks=pytest.mark.long),
     ],
 )

@@ -219,6 +219,7 @@ def test_the_folder_is_right_after_a_new_start(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_no_change_is_missing_while_everything_is_killed(tmp_path: Path) -> None:
     """The command fails, or is killed; `ballot follow` itself is killed ten times."""
     rng, out = random.Random(7), tmp_path / "out"

@@ -27,6 +27,7 @@ def test_many_lies(seed):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_without_the_audit_lies_have_their_effect(monkeypatch):
     monkeypatch.setattr(Auditor, "problem", lambda audit, event: "")
     monkeypatch.setattr(dishonest, "LIES", ("change", "insert"))

@@ -119,6 +119,7 @@ def damage_files(folder):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_randomly_damaged_files_are_repaired_or_given_up(tmp_path):
     """It has its own process, which forks faster, and may crash."""
     command = [sys.executable, "-m", "tests.otp.copies.test_probe", tmp_path]

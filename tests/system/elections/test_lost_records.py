@@ -180,6 +180,7 @@ def test_sleepers_return_one_after_the_other(
 
 
 @needs_etcd
+@pytest.mark.very_long
 def test_all_elections_return_after_the_loss_of_etcd(tmp_path: Path, ballot: Ballot) -> None:
     with etcd_members(tmp_path / "etcd", 3) as etcd:
         port = ports_in_a_row(NODES_AND_HOST)

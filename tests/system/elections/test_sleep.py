@@ -235,6 +235,7 @@ def test_copies_of_a_sleeper_are_restored_and_repaired(tmp_path: Path) -> None:
         assert {sleeper.log_of(node) for node in refilled.members} == {refilled.asleep}
 
 
+@pytest.mark.very_long
 def test_a_sleeper_outlives_nodes_a_restart_and_the_loss_of_all_memory(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         sleeper = Sleeper(cluster, "lake/site").close()

@@ -18,6 +18,7 @@ STOPS = 1_000
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_no_message_is_lost_repeated_or_reordered_across_idle_stops(otp_start, tmp_path):
     chance = random.Random(62)
     args = {"folder": str(tmp_path)}

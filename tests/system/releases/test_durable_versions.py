@@ -101,6 +101,7 @@ def test_a_new_version_runs_only_after_the_commit(project, add):
     assert "unreadable_key" in [one.kind for one in project.node.status().warnings]
 
 
+@pytest.mark.very_long
 def test_three_nodes_keep_the_old_version_until_all_have_the_new_one(otp_disk_path):
     def prepare(project):
         project.code(1, order("count"))

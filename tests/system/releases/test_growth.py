@@ -36,6 +36,7 @@ def usage(project, lasting):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_memory_descriptors_and_the_run_directory_stop_growing(project, otp_disk_path):
     def deploy(versions):
         for version in versions:

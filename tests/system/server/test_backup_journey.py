@@ -70,6 +70,7 @@ def kinds(server: Server, key: str) -> list[str]:
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_restored_server_has_its_results_and_its_fingerprint_and_says_what_is_missing(tmp_path):
     file = tmp_path / "votes.backup"
     _, lock = open_folder(tmp_path / "old", ServerOptions(url="http://127.0.0.1:1", name=NAME))

@@ -179,6 +179,7 @@ class PatientMember(Member):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_twenty_power_cuts_lose_no_confirmed_ballot_and_need_no_command(tmp_path: Path) -> None:
     # Twenty starts may take minutes, and a dump of running threads can crash the interpreter.
     faulthandler.cancel_dump_traceback_later()

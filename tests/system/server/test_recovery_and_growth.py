@@ -164,6 +164,7 @@ def facts(server: Server) -> tuple[Any, ...]:
 
 
 @pytest.mark.skipif(not installed(), reason=WITHOUT_ETCD)
+@pytest.mark.very_long
 def test_a_server_grows_to_a_cluster_with_all_its_elections(tmp_path: Path) -> None:
     certificates.make(tmp_path / "certs", [NODE, RIVAL, *OTHERS], days=60, hosts=[])
     server = Server(tmp_path / "votes", **QUIET)

@@ -30,6 +30,7 @@ FIVE = b"name\nZoe\nYan\nAbe\nBo\nCy\n"
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_secret_vote_survives_power_cuts_and_its_key_is_deleted(tmp_path, browser):
     def act(action):
         form = {"action": action, "id": secrets.token_hex(16), "seen": seen(ann, path)}

@@ -112,6 +112,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_no_page_speaks_of_communities_nodes_or_copies(server: Server) -> None:
     club, stranger = Club(server), Browser(server, server.code)
     club.read("sign in", stranger.send("/office"))

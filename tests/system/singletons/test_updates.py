@@ -38,6 +38,7 @@ def edit(nodes, name, old, new):
     file.write_text(file.read_text().replace(old, new))
 
 
+@pytest.mark.very_long
 def test_updates_stay_on_the_holder_and_a_standby_starts_the_new_code(tmp_path):
     quick = {"update": {"stable_for": 0.1}}
     subtree = {"id": "tree", "singleton": True, "children": [actor("inner")]}

@@ -72,7 +72,7 @@ class FirefoxTab(Tab):
         self._element(selector).send_keys(text)
 
 
-@pytest.fixture(params=["Firefox", "Chromium"])
+@pytest.fixture(params=[pytest.param("Firefox", marks=pytest.mark.very_long), "Chromium"])
 def tab(request) -> Iterator[Tab]:
     if request.param == "Firefox":
         with firefox() as driver:

@@ -76,6 +76,7 @@ def test_letters_pages_and_receipts_are_in_the_language_of_each_member(board: Bo
 
 @IN_MEMORY
 @pytest.mark.long
+@pytest.mark.very_long
 def test_each_member_votes_in_one_language(board: Board, browser) -> None:
     path = board.vote("Nowa łódź?", LIST.encode(), **PAPER)
     links = links_of(board, path)

@@ -51,6 +51,7 @@ def kill_sites_at_work(cluster, vote, is_done):
         kill_sites(cluster)
 
 
+@pytest.mark.very_long
 def test_killed_sites_lose_no_key_and_no_ballot(cluster):
     vote = SecretVote(cluster, 6)
     vote.create()

@@ -105,6 +105,7 @@ def test_four_in_the_box(board, tmp_path):
 
 
 @pytest.mark.parametrize("repeated", ["request", "agreement", "both"])
+@pytest.mark.very_long
 def test_a_repetition_completes_what_reached_only_one_question(board, monkeypatch, repeated):
     hall = Hall(board)
     send = Elections.command

@@ -125,6 +125,7 @@ def vote_without_script(page: Page, made: Box, site: str, code: str) -> None:
 
 @KILLS_SITES
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_whole_election_in_browsers(cluster: AnyCluster, browser: Browser) -> None:
     made = Box(cluster).open(32)
     codes = iter(made.codes)

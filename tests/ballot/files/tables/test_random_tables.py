@@ -18,7 +18,8 @@ def is_right(result, table):
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(80), pytest.param(range(80, 1_200), marks=pytest.mark.long)]
+    "seeds",
+    [range(80), pytest.param(range(80, 1_200), marks=[pytest.mark.long, pytest.mark.very_long])],
 )
 def test_no_random_table_names_a_wrong_winner(tmp_path, seeds):
     file = tmp_path / "votes.csv"

@@ -150,6 +150,7 @@ def test_the_look_page_takes_the_marks_that_the_count_takes():
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_envelopes_of_firefox_open(tmp_path):
     """Many of them: one number in 256 begins with a zero byte, which a key must keep."""
     page = tmp_path / "page.html"

@@ -185,6 +185,7 @@ def shop(pod, tmp_path):
         yield shop
 
 
+@pytest.mark.very_long
 def test_the_guide_brings_back_every_acknowledged_change_once(shop):
     """One cluster goes both ways, since starting its nodes costs more than all else."""
     shop.run("kubectl get leases -o name | grep /otp-prod-shop-shows- | xargs kubectl delete")

@@ -213,6 +213,7 @@ class Quick(Account):
 
 @NEEDS_CC
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_writer_whose_disk_hangs_is_replaced_without_a_heartbeat(otp_start, folder, tmp_path):
     def start(tree, name, **options):
         (tmp_path / name).mkdir()
