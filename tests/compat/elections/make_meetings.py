@@ -9,6 +9,9 @@ import re
 from pathlib import Path
 from typing import Any
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from ballot.office.database import OfficeStore
 from tests.compat.elections.cluster import Cluster
 from tests.compat.elections.envelopes import questions, vote_secretly, voter
@@ -411,8 +414,15 @@ def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[s
 
 
 def archive_first_vote(cluster: Path, key: str) -> None:
-    """Does to a stopped site what it does itself 21 days after a vote."""
+    """Does to a stopped site what it does itself 21 days after a vote.
+
+    Before that, two members lose their link, so that the archive has numbers for the minutes.
+    """
     store = OfficeStore(next(cluster.rglob("office-CA.sqlite")))
+    waiting, wrong = (replace(one, printed=UNSET, voted_at=0) for one in store.members(key)[-2:])
+    store.save_members(key, [waiting, replace(wrong, wrong=True)])
+    invitation = store.mails("ca/spring-meeting")[0]
+    store.add_mails([replace(invitation, key=key, member=waiting.number)])
     archived = store.forget(store.vote(key).names_expire_at)
     store.close()
     assert archived == [key], archived

@@ -29,6 +29,7 @@ from tests.system.visitors.waits import caught_up
 FAR = "2099-01-31 18:00"
 """No later version is tested after this time."""
 PASSPHRASE = "a horse in the lake"
+STATEMENT = "I will mend the jetty. • No fees ⛵"
 
 BOARD = f"""\
 key: lake/board
@@ -204,7 +205,14 @@ def prepare(officer: Browser, title: str, people: str, opens: str = "") -> str:
         candidates1="Ann https://a.example\nBen\nCleo Öz",
     )
     page = officer.press(
-        paper, "save", title2="A boat?", method2="motion", majority2="2/3", quorum2="25%", secret=[]
+        paper,
+        "save",
+        title2="A boat?",
+        method2="motion",
+        majority2="2/3",
+        quorum2="25%",
+        secret=[],
+        **{"statement1:Cleo Öz": STATEMENT},
     )
     key = page.url.partition("/office/")[2].removesuffix("/members")
     done(officer.press(page, text=f"name,email\n{people}"), "Yes, continue")

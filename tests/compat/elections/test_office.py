@@ -36,6 +36,17 @@ def test_the_database_gets_all_columns_of_a_new_one(data):
     assert missing_columns(database.OfficeStore, data) == set()
 
 
+@pytest.mark.parametrize("archive", archives("", after="39bb7efe"))
+def test_the_database_still_knows_who_has_no_link(data, expected):
+    sealed = expected["votes"]["office"]["sealed"]
+    archived = expected["votes"]["meetings"]["archived"]["key"]
+    with closing(database.OfficeStore(next(data.rglob("office-CA.sqlite")))) as store:
+        unsent = store.unsent_invitations(sealed, store.members(sealed))
+        vote = store.archived_vote(archived)
+    assert (len(unsent.states), len(unsent.printed)) == (0, 10)
+    assert (vote.unsent, vote.no_address) == ((1, 0), 1)
+
+
 @pytest.mark.parametrize("archive", [ARCHIVES / "104c51b.tar.xz"], ids=["format 1"])
 def test_a_skipped_migration_is_noticed(data):
     source, copy = inspect.getsource(database), data / "patched.py"

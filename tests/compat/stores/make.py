@@ -1,6 +1,7 @@
 """Fills a new folder with the `data/` of a `*-stores.tar.xz`.
 
-It takes about six minutes. Use a quiet machine: nodes must stop before jobs and timers fall due.
+It takes about six minutes, and needs `kube-apiserver` and `etcd`. Use a quiet machine: nodes must
+stop before jobs and timers fall due.
 """
 
 import argparse
@@ -10,6 +11,8 @@ from pathlib import Path
 
 from tests.compat.sandbox import sandbox
 from tests.compat.stores.bank import make_bank
+from tests.compat.stores.jobs import make_jobs
+from tests.compat.stores.leases import make_leases
 from tests.compat.stores.market import make_market
 from tests.compat.stores.nodes import wait_until
 from tests.compat.stores.server import make_servers
@@ -21,6 +24,8 @@ def make(target: Path) -> None:
         data = folder / "data"
         missed = make_market(data / "market")
         make_bank(data)
+        make_jobs(data / "jobs")
+        make_leases(data / "leases")
         final = make_servers(data)
         (data / "stores.json").write_text(json.dumps({"final": final}))
         wait_until(missed)  # the tests expect a job that was due while no node ran

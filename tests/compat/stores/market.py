@@ -27,7 +27,7 @@ from tests.compat.stores.nodes import (
 
 CALLS = 300
 """More than a receiver keeps as single rows."""
-STATE_FILES = ("data-*.json", "runs-*.json")
+STATE_FILES = ("alerts-*.json", "data-*.json", "jobs-*.json", "runs-*.json")
 
 
 @contextlib.contextmanager
