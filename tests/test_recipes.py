@@ -5,6 +5,7 @@ PROMISES.md lists them, together with the recipes that other files test.
 
 from __future__ import annotations
 
+import gzip
 import json
 import re
 import shutil
@@ -20,6 +21,8 @@ import yaml
 
 import otp
 from otp.testing import eventually
+from tests import etcd, kubernetes_server
+from tests.kubernetes_proxy import LOSE_REQUEST, api_proxy
 from tests.otp.alerts.monitor import Monitor
 from tests.ports import ports_in_a_row
 from tests.shop.deployment import shell_environment
@@ -176,6 +179,7 @@ def fires(folder, alert, before, after):
     return True
 
 
+@pytest.mark.very_long
 @pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
 def test_each_rule_for_prometheus_fires_on_the_metrics_of_its_failure(otp_disk_path):
     rules = recipe("logs-and-metrics.md", "groups:")
@@ -221,6 +225,40 @@ def test_each_rule_for_prometheus_fires_on_the_metrics_of_its_failure(otp_disk_p
         for alert, fail in failures.items():
             fail()
             wait_until(partial(has_fired, alert), what=alert, ignoring=(AssertionError,))
+
+
+# ---------------------------------------------------------------- logs
+
+COUNTER = """
+import itertools, time
+for number in itertools.count():
+    print(number, flush=True)
+    time.sleep(0.01)
+"""
+
+
+@pytest.mark.skipif(not shutil.which("logrotate"), reason="needs logrotate")
+def test_logrotate_loses_no_line_of_a_program_that_keeps_writing(machine):
+    def here(text):
+        return text.replace("/var/log/shop", str(machine.folder))
+
+    tree = yaml.safe_load(here(recipe("logs-and-metrics.md", "/var/log/shop/web.log, max_bytes")))
+    tree["children"][0]["logs"] |= {"format": "raw", "mode": "0644", "max_bytes": "infinity"}
+    machine.write_tree(json.dumps(tree))
+    (machine.folder / "rotation").write_text(here(recipe("logs-and-metrics.md", "delaycompress")))
+    machine.install("gunicorn", f"exec {sys.executable} -c '{COUNTER}'")
+    log = machine.folder / "web.log"
+
+    machine.type("chmod 644 rotation; otp run -d")
+    for _ in range(2):
+        wait_until(log.read_text, ignoring=(FileNotFoundError,))
+        machine.type("logrotate --force --state state.txt rotation")
+    wait_until(log.read_text, ignoring=(FileNotFoundError,))
+    machine.type("otp stop")
+
+    oldest = gzip.decompress(log.with_name("web.log.2.gz").read_bytes()).decode()
+    lines = (oldest + log.with_name("web.log.1").read_text() + log.read_text()).splitlines()
+    assert lines == [*map(str, range(len(lines)))]
 
 
 # ---------------------------------------------------------------- containers
@@ -295,7 +333,85 @@ def test_the_nightly_backup_survives_a_rehearsal_and_the_loss_of_the_data(machin
     assert machine.type(f"{CALL} via:accounts:ann read") == "5\n"
 
 
+@pytest.mark.very_long
+@pytest.mark.skipif(not etcd.installed(), reason=etcd.WITHOUT_ETCD)
+def test_the_data_of_one_machine_starts_a_cluster_after_the_loss_of_two(otp_disk_path):
+    """Follows "After the loss of most disks" in durable-backups.md."""
+    folder = otp_disk_path
+
+    def start_all(members):
+        durable = {
+            "dir": "data",
+            "copies": 3,
+            "shards": 2,
+            "etcd": {"endpoints": members.endpoints},
+        }
+        for name, tree in nodes.trees.items():
+            (folder / name / "bank.py").write_text(BANK)
+            tree["node"]["cluster"] = {"etcd": durable["etcd"], "lease": 30}
+            tree["children"] = [{"id": "accounts", "start": "bank:Account", "durable": durable}]
+        nodes.start()
+        wait_until(lambda: all(nodes[name].status().ok for name in NAMES))
+
+    def all_are_well():
+        return all(nodes[name].status().ok and not nodes[name].status().warnings for name in NAMES)
+
+    def call(name, *words):
+        return nodes.command(name, "call", "--timeout", "50", "via:accounts:ann", *words).stdout
+
+    with etcd.etcd_members(folder / "old-etcd") as old, three_nodes(folder, start="") as nodes:
+        start_all(old)
+        wait_until(all_are_well)
+        nodes.kill("c")  # first, so that the majority with the change includes a
+        assert call("b", "deposit", "amount=5") == "5\n"
+        nodes.kill("b")
+        old.kill()
+        nodes.stop("a")
+        export = ["otp", "durable", "--export", "a/data", "--output", "export.jsonl"]
+        done = subprocess.run(
+            [sys.executable, "-m", *export], cwd=folder, capture_output=True, text=True, check=True
+        )
+        assert "may" in done.stderr, "the export must warn of missing changes"
+
+        for name in NAMES:
+            (folder / name / "data").rename(folder / f"old-{name}")
+        port = int(old.endpoints[0].rpartition(":")[2])
+        with etcd.etcd_members(folder / "new-etcd", first_port=port) as new:
+            start_all(new)
+            done = nodes.command("a", "durable", "accounts", "--import", f"{folder}/export.jsonl")
+            assert done.returncode == 0, done.stdout
+            wait_until(all_are_well)
+            assert call("c", "deposit", "amount=1") == "6\n"
+
+
 # ---------------------------------------------------------------- Kubernetes
+
+
+@pytest.mark.very_long
+@pytest.mark.xdist_group("kubernetes")
+@pytest.mark.skipif(not kubernetes_server.installed(), reason=kubernetes_server.WITHOUT_SERVER)
+def test_the_backup_catches_up_after_an_outage_of_the_api_server(otp_disk_path, pod, monkeypatch):
+    """The outage lasts beyond the minute by which any job may start late."""
+    due = (time.time() + 115) // 60 * 60
+    (job,) = yaml.safe_load(recipe("kubernetes.md", "id: backup"))["children"]
+    job |= {
+        "command": ["sh", "-c", "echo run >> ../runs.txt"],
+        "schedule": time.strftime("%-M %-H * * *", time.gmtime(due)),
+        "timezone": "UTC",
+    }
+    runs = otp_disk_path / "runs.txt"
+    with api_proxy(pod.server) as proxy, three_nodes(otp_disk_path, job, start="") as nodes:
+        monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(proxy.port))
+        nodes.trees["a"]["node"] |= {"cluster": {"kubernetes": "prod"}, "peers": {}}
+        nodes.start("a")
+        wait_until(lambda: '"backup":{"minute"' in str(pod.server.request("GET", pod.leases)))
+        proxy.choose_fault = lambda method: LOSE_REQUEST
+        for moment in (due, due + 75):
+            wait_until(lambda moment=moment: time.time() > moment)
+        assert not runs.exists()
+        proxy.choose_fault = lambda method: None
+        wait_until(lambda: nodes.command("a", "jobs").stdout.rstrip().endswith(" ok"))
+    assert runs.read_text() == "run\n"
 
 
 def test_pods_back_up_while_one_is_away_and_ping_only_while_all_is_well(machine, monkeypatch):

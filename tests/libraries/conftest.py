@@ -1,4 +1,4 @@
-"""An environment in which `otp` comes from a wheel, since an editable install hides faults."""
+"""Redis, and an environment with `otp` from a wheel, since an editable install hides faults."""
 
 from __future__ import annotations
 
@@ -11,6 +11,9 @@ from importlib import metadata
 from pathlib import Path
 
 import pytest
+
+from otp.testing import eventually
+from tests.ports import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -56,3 +59,18 @@ def installed(tmp_path_factory):
     found = subprocess.check_output(where, env=made.environ, text=True)
     assert Path(found.strip()).is_relative_to(made.packages)
     return made
+
+
+@pytest.fixture
+def redis_url(tmp_path):
+    import redis
+
+    (port,) = free_ports(1)
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with subprocess.Popen(command, cwd=tmp_path) as server:
+        try:
+            with redis.Redis("127.0.0.1", port) as client:
+                eventually(client.ping, within=120, ignoring=(redis.ConnectionError,))
+            yield f"redis://127.0.0.1:{port}"
+        finally:
+            server.kill()

@@ -6,7 +6,6 @@ import ast
 import os
 import re
 import shutil
-import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
@@ -15,7 +14,6 @@ import pytest
 import yaml
 
 from otp.testing import eventually
-from tests.ports import free_ports
 from tests.system.singletons.nodes import three_nodes
 
 pytestmark = [
@@ -49,21 +47,6 @@ def record(sender, **_):
     with open("../sent", "a") as file:
         file.write(f"{{sender}} {{os.environ['NAME']}}\\n")
 """
-
-
-@pytest.fixture
-def redis_url(tmp_path):
-    import redis
-
-    (port,) = free_ports(1)
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    with subprocess.Popen(command, cwd=tmp_path) as server:
-        try:
-            with redis.Redis("127.0.0.1", port) as client:
-                eventually(client.ping, within=SECONDS_MAX, ignoring=(redis.ConnectionError,))
-            yield f"redis://127.0.0.1:{port}"
-        finally:
-            server.kill()
 
 
 @pytest.mark.parametrize("as_shown", [True, False], ids=["RedBeat", "default scheduler"])
