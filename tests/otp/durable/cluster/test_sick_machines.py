@@ -150,7 +150,8 @@ def test_a_single_copy_rewrites_a_damaged_log_from_memory(otp_start, folder, log
     filled(nodes)
     flip_text(folder / "a/shard-0/data.mdb", b"first-key")
     node = nodes.running["a"]
-    wait_for(lambda: node.status().ok and logged("is damaged, so the log is rewritten"))
+    wait_for(lambda: logged("is damaged, so the log is rewritten"))
+    wait_for(lambda: node.status().ok)  # only now does that mean that the rewrite is done
     nodes.kill("a")
     assert nodes.start("a").ref("a", "first-key").read() == 1
 
