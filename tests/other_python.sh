@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 TESTS=(
     tests/differential
     tests/otp/actor
-    tests/otp/core/test_{codec,importer,messages,pickling,raised,msgpack_check}.py
+    tests/otp/core/test_{codec,importer,messages,pickling,raised,msgpack_check,script_variables}.py
     tests/otp/spec/test_import_order.py
     tests/otp/tasks/test_{script_state,type_hints}.py
     tests/otp/values

@@ -7,14 +7,7 @@ from __future__ import annotations
 
 import functools
 import pickle
-from types import (
-    BuiltinFunctionType,
-    FunctionType,
-    MappingProxyType,
-    ModuleType,
-    NoneType,
-    SimpleNamespace,
-)
+from types import BuiltinFunctionType, FunctionType, MappingProxyType, ModuleType, NoneType
 from typing import Any
 
 from otp.core.script import MAIN, Program
@@ -146,30 +139,6 @@ def has_content(program: Program, value: Any, before: Any) -> bool:
     if type(before) is _Named and before.plain and _has_pickle(value, before.plain):
         return True
     return bool(content(program, value) == before)
-
-
-class _PlainPickler(pickle.Pickler):
-    """Refuses all but the built-in scalars and containers, so it runs no Python code for items."""
-
-    def reducer_override(self, obj: Any) -> Any:
-        raise pickle.PicklingError("not plain data")
-
-
-def digest(value: Any, others: dict[str, Any]) -> bytes:
-    """Returns a hash of plain data of any size, or b"" for any other value.
-
-    The values of `others` count by their name, not by their content.
-    """
-    import hashlib  # most programs never need it, and it loads OpenSSL
-
-    hashed = hashlib.sha256(pickle.dumps([*others]))
-    pickler = _PlainPickler(SimpleNamespace(write=hashed.update), 5)
-    pickler.memo = {id(other): (n, other) for n, other in enumerate(others.values())}
-    try:
-        pickler.dump(value)
-    except (pickle.PicklingError, RuntimeError):  # too deep, or another thread has changed it
-        return b""
-    return hashed.digest()
 
 
 def _has_pickle(value: Any, data: bytes) -> bool:

@@ -30,8 +30,9 @@ from otp.core.pickled import (
     dump_inheritable,
     keep_large,
 )
+from otp.core.plain_data import CONTAINERS, dump_plain
 from otp.core.script import CENSUS, DELETED, MAIN, Need, Program, Snapshot, Variable
-from otp.core.script_content import CODE, FIXED, content, digest, has_content
+from otp.core.script_content import CODE, FIXED, content, has_content
 from otp.core.script_pickler import (
     ANY_NAME,
     Cell,
@@ -50,7 +51,6 @@ BUNDLES_MAX = 256
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
-_CONTAINERS = frozenset({list, tuple, dict, set, frozenset})
 _NOTHING = object()
 
 
@@ -71,10 +71,6 @@ class _Pickle(NamedTuple):
     data: bytes | str
     needs: frozenset[Need]
     references: dict[Need, Any]
-
-    def is_valid(self) -> bool:
-        """Whether its references still have these names."""
-        return all(variable(*need) is value for need, value in self.references.items())
 
 
 class _ReusingFile(io.BytesIO):
@@ -107,13 +103,11 @@ class _ReusingFile(io.BytesIO):
 class _Sent:
     """The last known state of a variable, for detecting changes."""
 
-    __slots__ = ("content", "digest", "last", "order", "pickles", "value", "version")
+    __slots__ = ("content", "last_data", "order", "pickles", "value", "version")
 
     def __init__(self, path: str, value: Any, content: Any, version: int) -> None:
         self.value, self.content, self.version = value, content, version
-        self.last = _Pickle(b"", frozenset(), {})
-        self.digest = b""
-        """The hash of the value when `last` was made, if that is a large container."""
+        self.last_data = b""
         self.pickles: WeakKeyDictionary[Snapshot, _Pickle] | None = None
         self.order = 101
         """Classes come first, then functions: other values may need them when they are loaded."""
@@ -313,33 +307,27 @@ class Sender:
         if sent.pickles is None:
             sent.pickles = WeakKeyDictionary()
         known = sent.pickles.get(snapshot)
-        if known is None or not known.is_valid():
-            now = self._digest(path, sent)
-            if not (now and now == sent.digest and sent.last.is_valid()):
-                sent.last = script.discovering(self._dump, path, sent)
-                sent.digest = now
-            known = sent.pickles[snapshot] = sent.last
+        if known is None or any(variable(*k) is not v for k, v in known.references.items()):
+            known = sent.pickles[snapshot] = script.discovering(self._dump, path, sent)
         return known
 
-    def _digest(self, path: str, sent: _Sent) -> bytes:
-        """Hashes a large container. That is several times as fast as `VariablePickler`."""
-        if type(sent.value) not in _CONTAINERS or type(sent.content) is not int:
-            return b""
-        if self._names.get(id(sent.value), path) != path:
-            return b""  # it is only a reference to another variable
-        others = {name: self._main.get(name) for name in self._names.values() if name != path}
-        return digest(sent.value, others)
-
     def _dump(self, path: str, sent: _Sent) -> _Pickle:
-        earlier = sent.last.data
-        with _ReusingFile(earlier if isinstance(earlier, bytes) else b"") as file:
+        is_large_container = type(sent.value) in CONTAINERS and type(sent.content) is int
+        if is_large_container and self._names.get(id(sent.value), path) == path:  # else an alias
+            others = [self._main.get(name) for name in self._names.values() if name != path]
+            with _ReusingFile(sent.last_data) as file:
+                if dump_plain(sent.value, file, others):
+                    sent.last_data = file.getvalue()
+                    return _Pickle(sent.last_data, frozenset(), {})
+        with _ReusingFile(sent.last_data) as file:
             names, cells = self._names, self._cells
             pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
             try:
                 pickler.dump_variable(sent.value)
             except Exception as error:  # pickling runs user code
                 return _Pickle(f"{type(error).__name__}: {error}", frozenset(), {})
-            return _Pickle(file.getvalue(), pickler.needs(self._program), pickler.references)
+            sent.last_data = file.getvalue()
+            return _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
 
 
 # ---------------------------------------------------------------- values for other processes

@@ -1,24 +1,15 @@
-"""New workers get a large container as it is now, and an unchanged one is not pickled again."""
+"""New workers get a large container as it is now, and plain data takes the fast way."""
 
 import pytest
 
 from otp.core import script, script_variables
+from otp.core.script_pickler import VariablePickler
 
 
 class Script:
-    """The variables of a script, and how often `table` was pickled."""
-
-    def __init__(self, monkeypatch):
+    def __init__(self):
         self.variables = {"table": {n: [n] for n in range(20_000)}, "other": [7]}
         self.sender = script_variables.Sender(script.Program("test-1", self.variables, None))
-        self.dumps = 0
-        dump = self.sender._dump
-
-        def counted(path, sent):
-            self.dumps += path == "table"
-            return dump(path, sent)
-
-        monkeypatch.setattr(self.sender, "_dump", counted)
 
     def new_worker(self):
         """Returns the variables of a worker that starts now."""
@@ -28,15 +19,17 @@ class Script:
 
 
 @pytest.fixture
-def program(monkeypatch):
-    found = Script(monkeypatch)
+def program():
+    found = Script()
     assert found.new_worker()["table"] == found.variables["table"]
     return found
 
 
-def test_an_unchanged_container_is_pickled_once(program):
+def test_plain_data_needs_no_python_code_for_its_items(program, monkeypatch):
+    items = []
+    monkeypatch.setattr(VariablePickler, "persistent_id", lambda _, item: items.append(item))
     assert program.new_worker()["table"] == program.variables["table"]
-    assert program.dumps == 1
+    assert len(items) < 100
 
 
 @pytest.mark.long
@@ -49,6 +42,10 @@ def test_an_unchanged_container_is_pickled_once(program):
         ("other = table[7]", "table[7] is other"),
         ("table[1] = table[2] = [1]", "table[1] is table[2]"),
         ("table[1] = range(3)", "table[1] == range(3)"),
+        ("table[1][0] = (other,)", "table[1][0][0] is other"),
+        ("other = table[1] = bytearray(1)", "table[1] is other"),
+        ("table[range(3)] = 1", "table[range(3)] == 1"),
+        ("table[1].append(table[1])", "table[1][1] is table[1]"),
         ("table[1] = table", "table[1] is table"),
         ("other = table", "other is table"),
     ],
