@@ -51,7 +51,8 @@ class LastRuns:
 
     def add(self, address: str, child: WireChild, now: int, then: Callable[[], None]) -> None:
         """Notes that a job has had its time. `then` follows the write, so no crash repeats it."""
-        self._save(_key(address, child), now, then)
+        key = _key(address, child)
+        self._save(key, max(now, self._minutes.get(key, now)), then)  # delays end in any order
 
     def forget(self, address: str, child: WireChild) -> None:
         """Drops a job that the cluster runs now. If it comes back, it has missed nothing."""
@@ -118,7 +119,7 @@ class Schedules:
         """Runs a job now, or within its `random_delay`."""
 
         def run() -> None:
-            if _is_scheduled(supervisor, child):
+            if _scheduled(supervisor, child) is not None:
                 run_job(self._supervisors, supervisor, child.id, self._report)
 
         self._after_delay(child, run)
@@ -128,13 +129,14 @@ class Schedules:
         address = supervisor.address_of(child.id)
 
         def record() -> None:
-            if _is_scheduled(supervisor, child) and not supervisor.is_stopping:
-                self._last_runs.add(address, child, max(due, _minute()), run)
+            current = _scheduled(supervisor, child)  # a reload may have changed its schedule
+            if current is not None and not supervisor.is_stopping:
+                self._last_runs.add(address, current, due, run)
             else:
                 self._last_runs.cancel(address, child)
 
         def run() -> None:
-            if _is_scheduled(supervisor, child):
+            if _scheduled(supervisor, child) is not None:
                 run_job(self._supervisors, supervisor, child.id, self._report)
 
         self._last_runs.plan(address, child, due)
@@ -147,9 +149,10 @@ class Schedules:
             action()
 
 
-def _is_scheduled(supervisor: RunningSupervisor, child: WireChild) -> bool:
-    ids = {each.id for each in supervisor.scheduled()}
-    return child.id in ids and not supervisor._machine.exited
+def _scheduled(supervisor: RunningSupervisor, child: WireChild) -> WireChild | None:
+    """Returns the job as it is declared now, or None if it must not run."""
+    jobs = () if supervisor._machine.exited else supervisor.scheduled()
+    return next((each for each in jobs if each.id == child.id), None)
 
 
 def run_job(

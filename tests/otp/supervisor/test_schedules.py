@@ -224,3 +224,30 @@ def test_a_run_that_a_stopped_job_left_out_counts_as_missed(
     assert world.at(2, 9, day=1) == []
     world.delayed.pop()[1]()
     assert world.started == ["backup"]
+
+
+def test_a_late_run_for_an_earlier_time_repeats_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(monkeypatch, msgspec.structs.replace(JOBS[1], missed="run", random_delay=3600.0))
+    for minute in (53, 55, 60):
+        world.at(11, minute)
+    world.delayed.pop()[1]()
+    world.at(11, 58)  # the clock is set back
+    world.delayed.pop()[1]()
+    world.start_node()
+    assert world.at(12, 0) == [] and world.delayed == []
+
+
+def test_a_run_is_recorded_for_a_schedule_that_changed_during_its_delay(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    job = msgspec.structs.replace(BACKUP, random_delay=600.0)
+    world = World(monkeypatch, job)
+    world.at(11, 53)
+    world.at(2, 0, day=1)
+    later = msgspec.structs.replace(job, schedule="0 3 * * *")
+    monkeypatch.setattr(world.supervisor, "scheduled", lambda: [later])
+    world.at(2, 1, day=1)
+    world.delayed.pop()[1]()
+    world.start_node()
+    world.at(4, 0, day=1)
+    assert len(world.delayed) == 1
