@@ -392,7 +392,7 @@ def test_the_data_of_one_machine_starts_a_cluster_after_the_loss_of_two(otp_disk
 @pytest.mark.skipif(not kubernetes_server.installed(), reason=kubernetes_server.WITHOUT_SERVER)
 def test_the_backup_catches_up_after_an_outage_of_the_api_server(otp_disk_path, pod, monkeypatch):
     """The outage lasts beyond the minute by which any job may start late."""
-    due = (time.time() + 115) // 60 * 60
+    due = (time.time() + 180) // 60 * 60  # even a slow start ends before that
     (job,) = yaml.safe_load(recipe("kubernetes.md", "id: backup"))["children"]
     job |= {
         "command": ["sh", "-c", "echo run >> ../runs.txt"],
@@ -406,7 +406,7 @@ def test_the_backup_catches_up_after_an_outage_of_the_api_server(otp_disk_path, 
         nodes.start("a")
         wait_until(lambda: '"backup":{"minute"' in str(pod.server.request("GET", pod.leases)))
         proxy.choose_fault = lambda method: LOSE_REQUEST
-        for moment in (due, due + 75):
+        for moment in (due - 90, due, due + 75):  # each wait has a limit
             wait_until(lambda moment=moment: time.time() > moment)
         assert not runs.exists()
         proxy.choose_fault = lambda method: None
