@@ -73,7 +73,10 @@ def test_a_beat_that_returns_to_its_node_sends_no_task_again(
         nodes.start("a")
         wait_for("tick a")
         nodes.start("b")
-        nodes.kill("a")
+        if as_shown:
+            nodes.kill("a")
+        else:
+            nodes.stop("a")  # with `dbm.ndbm`, a killed scheduler has saved nothing
         wait_for("tick b")
         (otp_disk_path / "tomorrow").touch()
         wait_for("invoices b")

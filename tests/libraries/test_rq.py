@@ -1,4 +1,4 @@
-"""The RQ workers of docs/otp/deploy.md are deployed while one of them runs a long job."""
+"""The RQ worker of docs/otp/deploy.md is deployed while it runs a long job."""
 
 import json
 import shutil
@@ -33,6 +33,7 @@ def test_a_worker_finishes_its_job_before_it_gets_the_new_release(machine, redis
 
     tree = yaml.safe_load(recipe("deploy.md", ".venv/bin/rq"))
     tree["children"] = [child for child in tree["children"] if child["id"] == "worker"]
+    tree["children"][0]["replicas"] = 1  # RQ can take a minute to stop each one
     machine.write_tree(json.dumps(tree))
     (machine.folder / ".env").write_text(f"RQ_REDIS_URL={redis_url}\n")
     for number in (1, 2):
