@@ -117,12 +117,11 @@ class Schedules:
 
     def _run_soon(self, supervisor: RunningSupervisor, child: WireChild) -> None:
         """Runs a job now, or within its `random_delay`."""
+        self._after_delay(child, lambda: self._run(supervisor, child))
 
-        def run() -> None:
-            if _scheduled(supervisor, child) is not None:
-                run_job(self._supervisors, supervisor, child.id, self._report)
-
-        self._after_delay(child, run)
+    def _run(self, supervisor: RunningSupervisor, child: WireChild) -> None:
+        if _scheduled(supervisor, child) is not None:
+            run_job(self._supervisors, supervisor, child.id, self._report)
 
     def _catch_up(self, supervisor: RunningSupervisor, child: WireChild, due: int) -> None:
         """Runs a job with `missed: run`. It is recorded after its delay, so a stop loses no run."""
@@ -131,13 +130,9 @@ class Schedules:
         def record() -> None:
             current = _scheduled(supervisor, child)  # a reload may have changed its schedule
             if current is not None and not supervisor.is_stopping:
-                self._last_runs.add(address, current, due, run)
+                self._last_runs.add(address, current, due, lambda: self._run(supervisor, child))
             else:
                 self._last_runs.cancel(address, child)
-
-        def run() -> None:
-            if _scheduled(supervisor, child) is not None:
-                run_job(self._supervisors, supervisor, child.id, self._report)
 
         self._last_runs.plan(address, child, due)
         self._after_delay(child, record)
