@@ -52,7 +52,8 @@ class LastRuns:
     def add(self, address: str, child: WireChild, now: int, then: Callable[[], None]) -> None:
         """Notes that a job has had its time. `then` follows the write, so no crash repeats it."""
         key = _key(address, child)
-        self._save(key, max(now, self._minutes.get(key, now)), then)  # delays end in any order
+        last = self._minutes.get(key, _minute())  # a changed schedule has missed nothing
+        self._save(key, max(now, last), then)  # delays end in any order
 
     def forget(self, address: str, child: WireChild) -> None:
         """Drops a job that the cluster runs now. If it comes back, it has missed nothing."""

@@ -251,3 +251,19 @@ def test_a_run_is_recorded_for_a_schedule_that_changed_during_its_delay(
     world.start_node()
     world.at(4, 0, day=1)
     assert len(world.delayed) == 1
+
+
+def test_a_schedule_that_changed_during_a_delay_has_missed_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    job = msgspec.structs.replace(BACKUP, random_delay=600.0)
+    world = World(monkeypatch, job)
+    world.at(11, 53)
+    world.at(2, 0, day=1)
+    world.at(2, 5, day=1)
+    just_passed = msgspec.structs.replace(job, schedule="3 2 * * *")
+    monkeypatch.setattr(world.supervisor, "scheduled", lambda: [just_passed])
+    world.delayed.pop()[1]()
+    assert world.started == ["backup"]
+    world.at(2, 6, day=1)
+    assert world.delayed == []
