@@ -16,21 +16,35 @@ TYPED = Path(__file__).with_name("typed_handles.py")
 PYRIGHT = shutil.which("pyright", path=ROOT / ".venv/node_modules/.bin")
 """`.ci/run` installs it there. One on the PATH may have another version, or download one."""
 
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(PYRIGHT is None, reason="pyright is missing: see .ci/run"),
+]
+
 
 @pytest.fixture
 def both_paths():
     """No call is made here."""
 
 
-@pytest.mark.long
-@pytest.mark.skipif(PYRIGHT is None, reason="pyright is missing: see .ci/run")
-def test_pyright_reports_exactly_the_marked_lines(tmp_path):
-    config = tmp_path / "pyrightconfig.json"
+def diagnostics(file, folder):
+    config = folder / "pyrightconfig.json"
     config.write_text(json.dumps({"enableTypeIgnoreComments": False, "extraPaths": [str(ROOT)]}))
-    command = [PYRIGHT, "--outputjson", "--project", config, "--pythonpath", sys.executable, TYPED]
+    command = [PYRIGHT, "--outputjson", "--project", config, "--pythonpath", sys.executable, file]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
-    assert done.returncode == 1, done.stderr
-    problems = json.loads(done.stdout)["generalDiagnostics"]
+    assert done.returncode in (0, 1), done.stderr
+    return json.loads(done.stdout)["generalDiagnostics"]
+
+
+def test_pyright_knows_the_options_of_start(tmp_path):
+    file = tmp_path / "main.py"
+    file.write_text("import otp\nreveal_type(otp.start)\n")
+    (revealed,) = diagnostics(file, tmp_path)
+    assert "heartbeat:" in revealed["message"]
+
+
+def test_pyright_reports_exactly_the_marked_lines(tmp_path):
+    problems = diagnostics(TYPED, tmp_path)
     reported = {one["range"]["start"]["line"] + 1: one["message"] for one in problems}
     lines = enumerate(TYPED.read_text(encoding="utf-8").splitlines(), 1)
     marked = {number: line.strip() for number, line in lines if "# type: ignore[" in line}

@@ -11,7 +11,7 @@ import contextlib
 import functools
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, NoReturn, TypeVar, assert_type
+from typing import Any, Generic, NoReturn, TypedDict, TypeVar, assert_type
 
 import otp
 import otp.aio
@@ -383,6 +383,16 @@ async def durable_handles(node: otp.Node, client: otp.AsyncClient) -> None:
     assert_type(await client.ref(Savings, "savings", key="ann").deposit(1), int)
     node.ref(Savings, "savings", key="ann").deposit("1")  # type: ignore[arg-type]
     node.ref(Savings, "savings", key=1)  # type: ignore[arg-type]
+
+
+class StartOptions(TypedDict, total=False):
+    name: str
+
+
+def start_with_a_default_name(tree: otp.Supervisor, options: StartOptions) -> None:
+    """mypy accepts this only while `name` is no parameter. pyright has never accepted it."""
+    if "name" not in options:
+        otp.start(tree, name="shop", **options)  # pyright: ignore
 
 
 async def options_of_start(
