@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
@@ -21,6 +22,7 @@ from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.updates.deploy_plan import (
+    GROUP_STRATEGIES,
     address_of,
     is_dynamic,
     leaves,
@@ -439,8 +441,8 @@ class CodeChange:
                 if member.process and self.is_on_trial(rollout, member.process)
             ]
 
-        for _ in range(PASSES_MAX):
-            for batch in _batches(remaining()[::-1]):
+        def swap(chosen: list[Member]) -> Steps[None]:
+            for batch in _batches(chosen):
                 path = path_of(batch[0].address)
                 try:
                     if batch[0].is_failing:
@@ -452,9 +454,31 @@ class CodeChange:
                 except UpdateAborted as error:
                     if error.state == "failed":
                         problems.append(str(error))
+
+        for _ in range(PASSES_MAX):
+            yield from swap(remaining()[::-1])
+        yield from swap(list(self._out_of_order(rollout)))
         return problems + [
             f"{member.display_path} still runs {rollout.new.name}" for member in remaining()
         ]
+
+    def _out_of_order(self, rollout: Rollout) -> Iterator[Member]:
+        """Yields the members of groups that are older than a restored sibling before them.
+
+        Their strategy says that they depend on it, and so may hold a session that it has forgotten.
+        """
+        restored: dict[str, float] = {}  # by the address of a group: the latest serial so far
+        for member in self._swappable(rollout):
+            if member.process is None or not rollout.changes(member.address):
+                continue
+            serial: float = member.process.serial
+            if any(
+                serial < last and is_in_any(member.address, [at]) for at, last in restored.items()
+            ):
+                yield member
+                serial = math.inf  # that of its next process
+            if member.supervisor.spec.strategy in GROUP_STRATEGIES and serial not in self._older:
+                restored[member.supervisor.address] = serial
 
     def outcome(self, problems: Sequence[str]) -> str:
         """Describes the node after an undo."""

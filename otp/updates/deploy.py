@@ -21,9 +21,9 @@ step 3.
 
 A failure or cancellation before the commit leads to `Deployer._undo`. First, it gives the old code,
 specs and variables to every later start (`rollout.py`), because supervisors keep restarting
-children meanwhile. Then it repeats step 7 in reverse order, and removes the added children.
-Finally, it waits for restarts, and names the children that are down (`recovery.py`). Migrations are
-not undone.
+children meanwhile. Then it repeats step 7 in reverse order, restarts the members of a group that
+depend on a restored sibling, and removes the added children. Finally, it waits for restarts, and
+names the children that are down (`recovery.py`). Migrations are not undone.
 
 `Deployer.rollback` deploys the previous release, without saving or migrations. Unlike an undo, it
 reads each `env_file` again, so that it cannot bring back a revoked password.
@@ -62,6 +62,7 @@ from otp.spec.replicas import expanded
 from otp.supervisor import events as e
 from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import (
+    GROUP_STRATEGIES,
     DeployPlan,
     TreeHistory,
     address_of,
@@ -384,7 +385,7 @@ class Deployer:
 
     def _restarts_in_group(self, path: Path) -> bool:
         above = (spec_at(self._supervisors.tree, path[:n]) for n in range(len(path) + 1))
-        return any(spec.strategy in ("one_for_all", "rest_for_one") for spec in above)
+        return any(spec.strategy in GROUP_STRATEGIES for spec in above)
 
     def _take_back(self, rollout: Rollout, changes: Sequence[AnyChange]) -> Steps[list[str]]:
         """Removes added children, and restores rebuilt ones. Returns the problems."""

@@ -508,7 +508,8 @@ class ProcessReplacer:
             yield from self._update.ask(path, e.StartAfter(first="", ids=path[-1:]))
             self._update.check_cancelled()
         if error_word(answer) == "cancelled":
-            raise UpdateAborted(f"cancelled: {child} was stopped", state="cancelled")
+            cause = "by a request or because a supervisor above it has given up (see `otp events`)"
+            raise UpdateAborted(f"cancelled: {child} was stopped, {cause}", state="cancelled")
         texts = {
             "interrupted": (
                 f"{child} keeps being restarted along with its siblings; see `otp events`"

@@ -1,8 +1,10 @@
 """What an update may still start after it has been interrupted, and what it leaves behind."""
 
+import pytest
+
 from otp.core import requests
 from otp.core.messages import NORMAL
-from otp.core.tree import PerKeyConfig, WireChild, WireSupervisor
+from otp.core.tree import PerKeyConfig, UpdateConfig, WireChild, WireSupervisor
 from otp.spec.diff import digest
 from otp.updates.replace import PARALLEL_MAX
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
@@ -87,3 +89,40 @@ def test_an_undo_names_a_recurring_child_that_was_given_up():
         assert node.advance(1)
     node.spawner.exit(node.supervisors.child("b").process, NORMAL)
     assert "shop/b is not running" in node.finish().problem
+
+
+def started_in_order(node):
+    return [process.address for process in sorted(node.processes, key=lambda one: one.serial)]
+
+
+@pytest.mark.parametrize("strategy", ["one_for_all", "rest_for_one"])
+@pytest.mark.parametrize("broken", ["printer", "clerk", "web"])
+def test_after_an_undo_a_group_has_started_in_order(strategy, broken):
+    mailers = WireSupervisor("mail", (actor("sender"),))
+    desk = WireSupervisor("desk", (actor("printer"), actor("clerk"), mailers), strategy=strategy)
+    node = SimulatedNode(tree(desk, actor("web")))
+    node.spawner.is_broken = lambda one: (one.spec.id, one.release.name) == (broken, "v2")
+    assert node.run(requests.Deploy("deploy")).problem.endswith("everything runs v1 again")
+    in_desk = [address for address in started_in_order(node) if address != "web"]
+    assert in_desk == ["desk/printer", "desk/clerk", "desk/mail/sender"]
+
+
+def test_an_undo_keeps_the_processes_that_a_crash_would_not_restart():
+    inner = WireSupervisor("inner", (actor("a"), actor("b")))
+    outside = WireChild("outside", "program", command=("x",))
+    node = SimulatedNode(tree(inner, actor("c"), outside, strategy="rest_for_one"))
+    untouched = node.processes[1:]
+    node.spawner.is_broken = lambda process: process.release.name == "v2"
+    assert node.run(requests.Deploy("deploy")).state == "failed"
+    assert [process.address for process in untouched] == ["inner/b", "c", "outside"]
+    assert all(process in node.processes for process in untouched)
+
+
+def test_a_deploy_that_a_supervisor_ends_by_giving_up_says_so():
+    children = (actor("a", update=UpdateConfig(stable_for=5.0)), actor("b"))
+    node = SimulatedNode(tree(WireSupervisor("jobs", children, max_restarts=0)))
+    node.updates.begin(requests.Deploy("deploy"))
+    while not any(process.release.name == "v2" for process in node.processes):
+        assert node.advance(1)
+    node.spawner.exit(node.supervisors.child("jobs/b").process, CRASH)
+    assert "a supervisor above it has given up" in node.finish().problem
