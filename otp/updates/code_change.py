@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
@@ -428,11 +427,7 @@ class CodeChange:
         """Gives the old code to all that have the new code. Returns the problems with that."""
         rollout.revert()  # first, so that a crash during the undo also starts the old code
         self.summary.report(step="undoing")
-        options = SwapOptions(mode=self._mode)
         problems: list[str] = []
-
-        def warn(result: SwapResult) -> None:
-            self.summary.warn(result.warning)
 
         def remaining() -> list[Member]:
             return [
@@ -441,44 +436,71 @@ class CodeChange:
                 if member.process and self.is_on_trial(rollout, member.process)
             ]
 
-        def swap(chosen: list[Member]) -> Steps[None]:
-            for batch in _batches(chosen):
-                path = path_of(batch[0].address)
-                try:
-                    if batch[0].is_failing:
-                        yield from self.replacer.start(
-                            path, e.ReplaceChild(path[-1], if_failed="resume")
-                        )
-                    else:
-                        yield from self._swap_batch(batch, options, warn)
-                except UpdateAborted as error:
-                    if error.state == "failed":
-                        problems.append(str(error))
-
         for _ in range(PASSES_MAX):
-            yield from swap(remaining()[::-1])
-        yield from swap(list(self._out_of_order(rollout)))
+            problems += yield from self._restart_each(remaining()[::-1])
+        yield from self._restore_order(rollout)
         return problems + [
             f"{member.display_path} still runs {rollout.new.name}" for member in remaining()
         ]
 
-    def _out_of_order(self, rollout: Rollout) -> Iterator[Member]:
-        """Yields the members of groups that are older than a restored sibling before them.
+    def _restart_each(self, chosen: Sequence[Member]) -> Steps[list[str]]:
+        """Gives these members new processes, even if some fail. Returns the problems."""
+        options = SwapOptions(mode=self._mode)
+        problems: list[str] = []
 
-        Their strategy says that they depend on it, and so may hold a session that it has forgotten.
+        def warn(result: SwapResult) -> None:
+            self.summary.warn(result.warning)
+
+        for batch in _batches(chosen):
+            path = path_of(batch[0].address)
+            try:
+                if batch[0].is_failing:
+                    request = e.ReplaceChild(path[-1], if_failed="resume")
+                    yield from self.replacer.start(path, request)
+                else:
+                    yield from self._swap_batch(batch, options, warn)
+            except UpdateAborted as error:
+                if error.state == "failed":
+                    problems.append(str(error))
+        return problems
+
+    def _restore_order(self, rollout: Rollout) -> Steps[None]:
+        """Restarts the members of groups after the restored siblings that they depend on.
+
+        Those that the update has not reached only get a warning: they may work as they are, but
+        lose their state or fail to start.
         """
-        restored: dict[str, float] = {}  # by the address of a group: the latest serial so far
+        for _ in range(PASSES_MAX):
+            reached = [
+                member
+                for member, _sibling in self._out_of_order(rollout)
+                if member.process and member.process.serial not in self._older
+            ]
+            if (yield from self._restart_each(reached)):
+                break  # `outcome` names those that are down, and a warning names the others
+        left = {member.display_path: sibling for member, sibling in self._out_of_order(rollout)}
+        for path, sibling in left.items():
+            self.summary.warn(
+                f"{path} kept running while {sibling.display_path} restarted; if it needs a fresh "
+                f"start too, use `otp restart {path}`"
+            )
+
+    def _out_of_order(self, rollout: Rollout) -> Iterator[tuple[Member, Member]]:
+        """Yields each member of a group that is older than a restored sibling before it, and that.
+
+        The strategy says that it depends on the sibling, which may have forgotten its session.
+        """
+        restored: list[tuple[Member, int]] = []
         for member in self._swappable(rollout):
-            if member.process is None or not rollout.changes(member.address):
+            if member.process is None or member.is_failing or not rollout.changes(member.address):
                 continue
-            serial: float = member.process.serial
-            if any(
-                serial < last and is_in_any(member.address, [at]) for at, last in restored.items()
-            ):
-                yield member
-                serial = math.inf  # that of its next process
+            serial = member.process.serial
+            for sibling, started in restored:
+                if serial < started and is_in_any(member.address, [sibling.supervisor.address]):
+                    yield member, sibling
+                    break
             if member.supervisor.spec.strategy in GROUP_STRATEGIES and serial not in self._older:
-                restored[member.supervisor.address] = serial
+                restored.append((member, serial))
 
     def outcome(self, problems: Sequence[str]) -> str:
         """Describes the node after an undo."""

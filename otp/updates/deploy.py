@@ -21,9 +21,9 @@ step 3.
 
 A failure or cancellation before the commit leads to `Deployer._undo`. First, it gives the old code,
 specs and variables to every later start (`rollout.py`), because supervisors keep restarting
-children meanwhile. Then it repeats step 7 in reverse order, restarts the members of a group that
-depend on a restored sibling, and removes the added children. Finally, it waits for restarts, and
-names the children that are down (`recovery.py`). Migrations are not undone.
+children meanwhile. Then it repeats step 7 in reverse order, restores the order of starts within
+each group, and removes the added children. Finally, it waits for restarts, and names the children
+that are down (`recovery.py`). Migrations are not undone.
 
 `Deployer.rollback` deploys the previous release, without saving or migrations. Unlike an undo, it
 reads each `env_file` again, so that it cannot bring back a revoked password.

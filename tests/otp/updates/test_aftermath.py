@@ -1,5 +1,7 @@
 """What an update may still start after it has been interrupted, and what it leaves behind."""
 
+import itertools
+
 import pytest
 
 from otp.core import requests
@@ -91,29 +93,68 @@ def test_an_undo_names_a_recurring_child_that_was_given_up():
     assert "shop/b is not running" in node.finish().problem
 
 
-def started_in_order(node):
-    return [process.address for process in sorted(node.processes, key=lambda one: one.serial)]
+def desk_by_age(node):
+    by_age = sorted(node.processes, key=lambda process: process.serial)
+    return [process.address for process in by_age if process.address != "web"]
+
+
+def print_shop(broken, strategy="rest_for_one"):
+    mail = WireSupervisor("mail", (actor("sender"),))
+    desk = WireSupervisor("desk", (actor("printer"), actor("clerk"), mail), strategy=strategy)
+    node = SimulatedNode(tree(desk, actor("web")))
+    node.spawner.is_broken = lambda one: (one.spec.id, one.release.name) == (broken, "v2")
+    return node
+
+
+IN_ORDER = ["desk/printer", "desk/clerk", "desk/mail/sender"]
 
 
 @pytest.mark.parametrize("strategy", ["one_for_all", "rest_for_one"])
-@pytest.mark.parametrize("broken", ["printer", "clerk", "web"])
+@pytest.mark.parametrize("broken", ["sender", "web"])
 def test_after_an_undo_a_group_has_started_in_order(strategy, broken):
-    mailers = WireSupervisor("mail", (actor("sender"),))
-    desk = WireSupervisor("desk", (actor("printer"), actor("clerk"), mailers), strategy=strategy)
-    node = SimulatedNode(tree(desk, actor("web")))
-    node.spawner.is_broken = lambda one: (one.spec.id, one.release.name) == (broken, "v2")
-    assert node.run(requests.Deploy("deploy")).problem.endswith("everything runs v1 again")
-    in_desk = [address for address in started_in_order(node) if address != "web"]
-    assert in_desk == ["desk/printer", "desk/clerk", "desk/mail/sender"]
+    node = print_shop(broken, strategy)
+    info = node.run(requests.Deploy("deploy"))
+    assert info.problem.endswith("everything runs v1 again")
+    assert not info.deploy.warnings
+    assert desk_by_age(node) == IN_ORDER
 
 
-def test_an_undo_keeps_the_processes_that_a_crash_would_not_restart():
+@pytest.mark.parametrize("child", IN_ORDER[:2])
+def test_a_crash_during_an_undo_leaves_a_group_in_order(child):
+    for events in itertools.count():
+        node = print_shop("web")
+        node.updates.begin(requests.Deploy("deploy"))
+        while node.info.deploy.step != "undoing":
+            assert node.advance(1)
+        if not node.advance(events):
+            break
+        if process := node.supervisors.child(child).process:
+            node.spawner.exit(process, CRASH)
+            node.finish()
+            node.settle()
+            assert desk_by_age(node) == IN_ORDER, f"after {events} events"
+    assert events > 10
+
+
+def test_an_undo_names_the_children_of_a_group_that_it_leaves_running():
+    node = print_shop("printer")
+    unreached = node.processes[1:]
+    info = node.run(requests.Deploy("deploy"))
+    assert all(process in node.processes for process in unreached)
+    assert [warning.partition(";")[0] for warning in info.deploy.warnings] == [
+        "shop/desk/clerk kept running while shop/desk/printer restarted",
+        "shop/desk/mail/sender kept running while shop/desk/printer restarted",
+    ]
+
+
+def test_an_undo_ignores_the_children_that_a_crash_would_not_restart():
     inner = WireSupervisor("inner", (actor("a"), actor("b")))
     outside = WireChild("outside", "program", command=("x",))
     node = SimulatedNode(tree(inner, actor("c"), outside, strategy="rest_for_one"))
     untouched = node.processes[1:]
     node.spawner.is_broken = lambda process: process.release.name == "v2"
-    assert node.run(requests.Deploy("deploy")).state == "failed"
+    info = node.run(requests.Deploy("deploy"))
+    assert (info.state, info.deploy.warnings) == ("failed", ())
     assert [process.address for process in untouched] == ["inner/b", "c", "outside"]
     assert all(process in node.processes for process in untouched)
 
