@@ -237,16 +237,23 @@ def test_a_late_run_for_an_earlier_time_repeats_nothing(monkeypatch: pytest.Monk
     assert world.at(12, 0) == [] and world.delayed == []
 
 
-def test_a_run_is_recorded_for_a_schedule_that_changed_during_its_delay(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def rescheduled_during_delay(monkeypatch: pytest.MonkeyPatch, schedule: str) -> World:
+    """The backup of 2:00 still waits at 2:05, when it gets this schedule."""
     job = msgspec.structs.replace(BACKUP, random_delay=600.0)
     world = World(monkeypatch, job)
     world.at(11, 53)
     world.at(2, 0, day=1)
-    later = msgspec.structs.replace(job, schedule="0 3 * * *")
-    monkeypatch.setattr(world.supervisor, "scheduled", lambda: [later])
-    world.at(2, 1, day=1)
+    world.at(2, 5, day=1)
+    changed = msgspec.structs.replace(job, schedule=schedule)
+    monkeypatch.setattr(world.supervisor, "scheduled", lambda: [changed])
+    return world
+
+
+def test_a_run_is_recorded_for_a_schedule_that_changed_during_its_delay(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = rescheduled_during_delay(monkeypatch, "0 3 * * *")
+    world.at(2, 6, day=1)
     world.delayed.pop()[1]()
     world.start_node()
     world.at(4, 0, day=1)
@@ -256,13 +263,7 @@ def test_a_run_is_recorded_for_a_schedule_that_changed_during_its_delay(
 def test_a_schedule_that_changed_during_a_delay_has_missed_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    job = msgspec.structs.replace(BACKUP, random_delay=600.0)
-    world = World(monkeypatch, job)
-    world.at(11, 53)
-    world.at(2, 0, day=1)
-    world.at(2, 5, day=1)
-    just_passed = msgspec.structs.replace(job, schedule="3 2 * * *")
-    monkeypatch.setattr(world.supervisor, "scheduled", lambda: [just_passed])
+    world = rescheduled_during_delay(monkeypatch, "3 2 * * *")
     world.delayed.pop()[1]()
     assert world.started == ["backup"]
     world.at(2, 6, day=1)
