@@ -467,8 +467,8 @@ class CodeChange:
     def _restore_order(self, rollout: Rollout) -> Steps[None]:
         """Restarts the members of groups after the restored siblings that they depend on.
 
-        Those that the update has not reached only get a warning: they may work as they are, but
-        lose their state or fail to start.
+        Those that the update has not reached only get a warning. They may work as they are, whereas
+        a restart could lose their state, or fail.
         """
         for _ in range(PASSES_MAX):
             reached = [
@@ -476,6 +476,8 @@ class CodeChange:
                 for member, _sibling in self._out_of_order(rollout)
                 if member.process and member.process.serial not in self._older
             ]
+            if not reached:
+                break
             if (yield from self._restart_each(reached)):
                 break  # `outcome` names those that are down, and a warning names the others
         left = {member.display_path: sibling for member, sibling in self._out_of_order(rollout)}
@@ -486,9 +488,9 @@ class CodeChange:
             )
 
     def _out_of_order(self, rollout: Rollout) -> Iterator[tuple[Member, Member]]:
-        """Yields each member of a group that is older than a restored sibling before it, and that.
+        """Yields pairs of a member of a group, and an earlier sibling that has restarted since.
 
-        The strategy says that it depends on the sibling, which may have forgotten its session.
+        By the strategy, the member depends on that sibling, which may have forgotten its session.
         """
         restored: list[tuple[Member, int]] = []
         for member in self._swappable(rollout):
