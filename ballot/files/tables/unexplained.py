@@ -19,6 +19,9 @@ from ballot.files.tables.shapes import SHAPES
 _NUMBERS = re.compile(r"[(\[]?-?\d+(?:[\s,;:>=|()\[\]]+-?\d+){2,}[)\]]?")
 """Three or more numbers in one cell, as other programs write a ballot."""
 
+_OPTIONS_MAX = 12
+"""More different lists of numbers than this are taken for ballots."""
+
 _WITH_COUNT = re.compile(r"\d+\s*[x*:]?\s+(.+)")
 _VOTER = re.compile(r"\b(?:name|voter|member|id|e?mail|timestamp)\b", re.IGNORECASE)
 
@@ -58,12 +61,13 @@ def about_unexplained(reading: Reading, problem: str) -> Doubt:
 
 def _without_votes(reading: Reading, rows: dict[int, list[str]]) -> list[int]:
     """Returns the lines that are neither votes nor abstentions."""
+    may_have_numbers = bool(reading.separator) or _is_poll(reading, rows)
     strange, blank, voted = [], [], []
     for line, row in rows.items():
         cells = [row[j] for j in reading.columns if j < len(row) and row[j]]
         if not cells:
             blank.append(line)
-        elif not reading.separator and all(map(_is_number_list, cells)):
+        elif not may_have_numbers and all(map(_is_number_list, cells)):
             strange.append(line)
         else:
             voted.append(row)
@@ -72,6 +76,25 @@ def _without_votes(reading: Reading, rows: dict[int, list[str]]) -> list[int]:
 
     usual = {(j, _form(cell)) for row in voted for j, cell in enumerate(row) if cell}
     return strange + [line for line in blank if not _is_abstention(reading, rows[line], usual)]
+
+
+def _is_poll(reading: Reading, rows: dict[int, list[str]]) -> bool:
+    """Returns whether cells such as `4 4 2` are options to choose from, and not whole ballots."""
+    cells = [row[j] for row in rows.values() for j in reading.columns if j < len(row) and row[j]]
+    votes = Counter(filter(_is_number_list, cells))
+    if len(votes) > _OPTIONS_MAX or len(votes) == votes.total():
+        return False
+
+    # A format that numbers its candidates lists their names.
+    names = {cell for cell in cells if cell not in votes and kind_of(cell) == "text"}
+    if len(names) > 2:
+        return False
+
+    # Rankings count from 0 or 1 without a gap, and none has a number twice.
+    lists = [re.findall(r"\d+", cell) for cell in votes]
+    numbers = {number for one in lists for number in one}
+    has_gap = not numbers <= {str(n) for n in range(len(numbers) + 1)}
+    return has_gap or any(len(set(one)) < len(one) for one in lists)
 
 
 def _is_abstention(reading: Reading, row: Sequence[str], usual: set[tuple[int, str]]) -> bool:

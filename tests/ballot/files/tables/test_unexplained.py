@@ -27,6 +27,9 @@ UNKNOWN = {
     "commas": ["East Ward", *PARTIES, *(line.replace(" ", ",") for line in NUMBERS)],
     "counts": ["East Ward", *PARTIES, *(f"7 x {line.replace(' ', '>')}" for line in LETTERS)],
     "prose": ["Minutes", *PARTIES, *(f"Item {line} was discussed" for line in LETTERS)],
+    "no names": ["Ballot", *NUMBERS, *NUMBERS[:9]],
+    "few rankings": ["Ballot", *["1 2 3", "2 1 3", "3 2 1", "1 2 3"] * 2],
+    "few scores": ["East Ward", "Ida", "Jon", "Kim", *["5 5 0", "0 3 3", "5 5 0"] * 3],
     "sections": BUDGET,
 }
 
@@ -66,4 +69,19 @@ def test_abstentions_never_count_against_a_reading(tmp_path, headings, vote, abs
 
     data = load_election(file, method="plurality", confirm_defaults=True)
     assert data.count == 26
+    assert not data.notes
+
+
+@pytest.mark.parametrize("line", ["{option}", "Member {n},{option}"])
+@pytest.mark.parametrize(
+    "options", [("4 4 2", "4 3 3", "3 4 3"), ("50 30 20", "60 30 10", "Other")]
+)
+def test_the_options_of_a_poll_can_be_lists_of_numbers(tmp_path, line, options):
+    heading = "Voter,Choice" if "," in line else "Choice"
+    votes = [line.format(n=n, option=options[i]) for n, i in enumerate([0, 1, 0, 2, 0, 1, 0])]
+    file = tmp_path / "poll.csv"
+    file.write_text("\n".join([heading, *votes]))
+
+    data = load_election(file, method="plurality", confirm_defaults=True)
+    assert sorted(dict(data.choices.items()).values()) == [1, 2, 4]
     assert not data.notes
