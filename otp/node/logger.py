@@ -190,10 +190,13 @@ class LoggerManager:
                 self._report_problem(text)
             case LinesDropped() as message:
                 self.dropped.add(message, time.monotonic())
-            case LineMatched(serial):
+            case LineMatched(serial, is_unfinished=is_unfinished):
                 captured = self._captured.get(serial)
                 if captured is not None and captured.process.health is not None:
-                    captured.process.health.line_matched()
+                    if is_unfinished:
+                        captured.process.health.has_unfinished_match = True
+                    else:
+                        captured.process.health.line_matched()
             case UnfinishedChanged(serial, path, stream, at, text):
                 if (captured := self._captured.get(serial)) is not None:
                     captured.unfinished[stream] = UnfinishedLine(serial, path, stream, at, text)

@@ -419,13 +419,13 @@ class Logger:
     # ------------------------------------------------------------ unfinished lines
 
     def _match_unfinished(self, pipe: _Pipe, new_bytes: int) -> None:
-        if pipe.pattern is None or pipe.early_match is None:
+        if not self._reports_unfinished or pipe.pattern is None or pipe.early_match is None:
             return
         end = pipe.splitter.peek(new_bytes + log_unfinished.MATCH_BYTES_MAX)
         text = log_unfinished.decode(end)
         if pipe.early_match.matches(text, is_cut=len(end) < pipe.splitter.unfinished_bytes):
-            pipe.pattern = None
-            self._node.send(LineMatched(pipe.serial, text))
+            pipe.early_match = None
+            self._node.send(LineMatched(pipe.serial, text, is_unfinished=True))
 
     def _show_later(self, pipe: _Pipe) -> None:
         """Most lines are finished by the next read, so the node hears only of those that last."""

@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -13,6 +14,9 @@ from hypothesis import strategies as st
 
 import otp
 from otp.cli.main import main
+from otp.core.tree import HealthConfig, WireChild, WireProbe
+from otp.supervisor.probes import HealthMonitor
+from otp.supervisor.spawner import ChildProcess
 from otp.telemetry.log_unfinished import MATCH_BYTES_MAX, EarlyMatch, decode, shown_text
 from otp.telemetry.logger import LineSplitter
 from otp.testing import eventually
@@ -92,10 +96,43 @@ def start_writer(otp_start, tmp_path, **fields):
     return otp_start(otp.Supervisor("root", [child]), logs=otp.LogOptions(output="none"))
 
 
-def test_an_unfinished_line_is_matched_and_shown_and_still_arrives_whole(
+@pytest.mark.parametrize("has_match", [False, True])
+def test_an_unfinished_match_counts_when_the_timeout_expires(has_match):
+    config = HealthConfig(ready=WireProbe("log", "listening"))
+    process = ChildProcess(1, "", "x", WireChild("x", "program", health=config), Mock())
+    spawner = Mock(run_dir="")
+    reactor = Mock(now=lambda: 1000.0)
+    monitor = HealthMonitor(process, config, spawner, reactor)
+    monitor.has_unfinished_match = has_match
+    monitor.initialised()
+    assert not spawner.set_ready.called
+
+    monitor._not_ready()
+    assert spawner.set_ready.called == has_match
+    assert spawner.kill_late.called != has_match
+
+
+@pytest.mark.long
+def test_a_program_that_never_ends_its_line_becomes_ready(otp_start, tmp_path):
+    node = start_writer(otp_start, tmp_path, ready={"log": "listening", "timeout": 15})
+
+    assert main(["status", "--run-dir", node.run_dir]) == 0
+
+
+@pytest.mark.long
+def test_a_program_that_ends_its_line_is_not_ready_before(otp_start, tmp_path):
+    command = ["sh", "-c", "printf Starting...; sleep 2; touch up; echo ok; exec sleep 1000"]
+    ready = {"log": "Starting", "timeout": "infinity"}
+    child = otp.ChildSpec("web", command=command, cwd=str(tmp_path), ready=ready)
+    otp_start(otp.Supervisor("root", [child]), logs=otp.LogOptions(output="none"))
+
+    assert (tmp_path / "up").exists()
+
+
+def test_an_unfinished_line_is_shown_and_still_arrives_whole(
     otp_start, tmp_path, capsys, monkeypatch
 ):
-    node = start_writer(otp_start, tmp_path, ready={"log": "listening"})
+    node = start_writer(otp_start, tmp_path)
 
     def logs(*words):
         assert main(["logs", "--run-dir", node.run_dir, *words]) == 0
