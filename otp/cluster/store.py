@@ -20,7 +20,7 @@ from otp.cluster.rule import STOP
 from otp.copies.documents import Document, FileDocument, Json, Write
 from otp.copies.log_user import ErrorMessages
 from otp.copies.records import CoordinationError
-from otp.copies.store_timeout import StoreTimeout
+from otp.copies.store_timeout import StoreTimeout, reply_seconds_max
 from otp.core.system import extras
 from otp.core.tree import ClusterConfig
 from otp.spec.etcd import EtcdOptions
@@ -99,7 +99,9 @@ class BoardStore:
         except CoordinationError as error:
             if self._etcd is None or error.is_damaged or not self._timeout.has_expired:
                 raise
-            remedy = f"{error.remedy}; if etcd is only slow, raise `lease`"
+            is_chosen = self._timeout.limit == reply_seconds_max(self._etcd)
+            field = "request_timeout" if is_chosen else "lease"
+            remedy = f"{error.remedy}; if etcd is only slow, raise `{field}`"
             raise CoordinationError(error.path, error.problem, remedy) from error
 
         if is_written:
@@ -122,7 +124,7 @@ class BoardStore:
 
     def _hurry(self, renewed_at: float) -> None:
         """From its first write on, a session has a lease to lose. Only `Rule` says when it ends."""
-        self._timeout.limit = RENEWAL_SHARE_MAX * self._lease
+        self._timeout.limit = min(self._timeout.limit, RENEWAL_SHARE_MAX * self._lease)
         self._timeout.pause_limit = PAUSE_SHARE_MAX * self._lease
         self._timeout.deadline = renewed_at + STOP * self._lease
 
@@ -154,7 +156,8 @@ def _first_timeout(etcd: EtcdOptions | None, lease: float) -> StoreTimeout:
     if etcd is None:
         return StoreTimeout(first, lease)
     first = min(first, etcd.request_timeout)
-    return StoreTimeout(first, lease, dead_servers=len(etcd.endpoints) // 2)
+    limit = min(lease, reply_seconds_max(etcd))
+    return StoreTimeout(first, limit, dead_servers=len(etcd.endpoints) // 2)
 
 
 def _open_etcd(options: EtcdOptions, root: str, timeout: StoreTimeout, lease: float) -> Document:

@@ -36,7 +36,7 @@ from otp.copies.etcd_transport import EtcdAdapter
 from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.record_queue import RACES_MAX, Outcome, Stored, Swap, Transaction
 from otp.copies.records import CoordinationError, RemoteRecords
-from otp.copies.store_timeout import StoreTimeout
+from otp.copies.store_timeout import StoreTimeout, reply_seconds_max
 from otp.replication.messages import Record
 from otp.spec.etcd import EtcdOptions, split_endpoint
 
@@ -53,7 +53,7 @@ ALIVE_SECONDS: Final = 1.0
 RETURN_SECONDS: Final = 10.0
 """Interval in which a node that has left the first endpoint asks whether it is well again."""
 TIMEOUT_GROWTH_MAX: Final = 4
-"""While etcd is slow, the wait for a reply grows to this multiple of `request_timeout`."""
+"""While etcd is slow, the default `request_timeout` grows to this multiple."""
 REASON_CHARS_MAX: Final = 400
 NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 """With this header, a member without a leader refuses at once; otherwise, after 7 s."""
@@ -114,7 +114,7 @@ class EtcdRecords(RemoteRecords):
         self._error_messages = error_messages
         self._timeout = timeout or StoreTimeout(
             options.request_timeout,
-            TIMEOUT_GROWTH_MAX * options.request_timeout,
+            min(TIMEOUT_GROWTH_MAX * options.request_timeout, reply_seconds_max(options)),
             # All attempts of the first request keep to `request_timeout`, so a command that finds
             # etcd silent says so in the time that the user has chosen.
             dead_servers=len(options.endpoints),

@@ -9,8 +9,17 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from otp.spec.etcd import EtcdOptions
+
 RECENT_REQUESTS: Final = 20
 """A slow request counts until this many have followed it. So fast reads hide no slow writes."""
+
+
+def reply_seconds_max(options: EtcdOptions) -> float:
+    """Returns the limit that the user has chosen for a reply. The default may grow instead."""
+    if options.request_timeout == EtcdOptions().request_timeout:
+        return math.inf
+    return options.request_timeout
 
 
 class StoreTimeout:

@@ -33,8 +33,8 @@ class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     - `insecure`: allow `http` endpoints on other machines. Anyone on the network can then change
       the records.
     - `connect_timeout`: how many seconds to wait for a connection to one member.
-    - `request_timeout`: how many seconds to wait for a reply from one member. The wait grows while
-      etcd is slow.
+    - `request_timeout`: how many seconds to wait for a reply from one member. With the default
+      value, the wait grows while etcd is slow. Any other value is a fixed limit.
     """
 
     endpoints: Annotated[tuple[str, ...], _ENDPOINTS] = ()

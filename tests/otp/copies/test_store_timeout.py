@@ -282,3 +282,20 @@ def test_a_renewal_in_etcd_waits_up_to_a_third_of_the_lease(etcd):
         etcd.delays[1] = FOR_EVER
         assert "slow, raise `lease`" in failure(board)
     assert etcd.waits[-2:] == [3.75, 5]
+
+
+@pytest.mark.parametrize("seconds", [0.5, 3])
+def test_no_wait_grows_beyond_a_chosen_request_timeout(etcd, seconds):
+    options = {"endpoints": endpoints(etcd, [0]), "request_timeout": seconds}
+    config = ClusterConfig(etcd=options, lease=LEASE)
+    with (
+        closing(open_records(EtcdOptions(**options))) as records,
+        closing(BoardStore(config, "shop", while_locked=nullcontext)) as board,
+    ):
+        assert board.change(lambda old: old)[0]
+        etcd.delays[1] = FOR_EVER
+        for _ in range(3):
+            assert "raise `request_timeout`" in failure(board)
+            with pytest.raises(CoordinationError):
+                records.read("a")
+    assert max(etcd.waits) == seconds
