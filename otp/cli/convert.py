@@ -42,6 +42,8 @@ def _import(arguments: argparse.Namespace) -> int:
         name = arguments.format or _format(file, text)
         if arguments.env and name != "pm2":
             raise ValueError(f"--env only applies to PM2 files, but this is a {name} file")
+        if arguments.on_demand and name != "circus":
+            raise ValueError(f"--on-demand only applies to circus files, but this is a {name} file")
         imported = FORMATS[name](file, text, arguments)
         keep_daemons(imported)
     except ValueError as error:
@@ -141,10 +143,10 @@ def _supervisord(file: str, text: str, _: argparse.Namespace) -> Imported:
     return imported
 
 
-def _circus(file: str, text: str, _: argparse.Namespace) -> Imported:
+def _circus(file: str, text: str, arguments: argparse.Namespace) -> Imported:
     files, unmatched = _matching(circus.included(circus.parse([text])), _folder(file))
     parser = circus.parse([text, *map(_read, files)])
-    imported = circus.from_circus(parser, os.environ)
+    imported = circus.from_circus(parser, os.environ, relays=arguments.on_demand)
     for pattern in unmatched:
         imported.warn("[circus]", f"include: no file matches {pattern}", imported.root)
     return imported
@@ -191,6 +193,8 @@ def _import_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--format", choices=tuple(FORMATS), help=text)
     text = "for PM2 files, use each app's env_NAME, like `pm2 start --env NAME`"
     parser.add_argument("--env", metavar="NAME", help=text)
+    text = "for circus files, put each watcher with on_demand behind `otp on-demand`"
+    parser.add_argument("--on-demand", action="store_true", help=text)
 
 
 IMPORT = Command(

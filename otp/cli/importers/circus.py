@@ -88,10 +88,15 @@ def included(parser: configparser.RawConfigParser) -> list[str]:
 
 
 def from_circus(
-    parser: configparser.RawConfigParser, environ: Mapping[str, str] | None = None
+    parser: configparser.RawConfigParser,
+    environ: Mapping[str, str] | None = None,
+    *,
+    relays: bool = False,
 ) -> Imported:
     """Converts each watcher to a child. `environ` has the names of variables, since those in
     `$(circus.env.home)` may have another case. Raises ValueError if there is no watcher.
+
+    `relays` converts `on_demand`. It is a choice, since a relay hides the clients' addresses.
     """
     imported = Imported(Block({"id": "circus", **RESTARTS}, [NOTE], []))
     common = dict(parser["circus"]) if parser.has_section("circus") else {}
@@ -116,7 +121,9 @@ def from_circus(
     # Relays get their ids last, so that each watcher keeps its own.
     ports = _unused_ports(parser)
     for rank, name, watcher in on_demand:
-        if relay := watcher.put_behind_relay(ids, ports):
+        if not relays:
+            watcher.suggest_relay()
+        elif relay := watcher.put_behind_relay(ids, ports):
             watchers.append((rank, name, relay))
 
     if common.get("httpd", "").lower() in TRUE:
@@ -278,6 +285,13 @@ class _Watcher:
     def is_on_demand(self) -> bool:
         """Whether circus starts the watcher at its first connection."""
         return self._is_true("on_demand")
+
+    def suggest_relay(self) -> None:
+        """Warns that `on_demand` was not converted."""
+        self._warn(
+            "on_demand ignored: otp starts it immediately. To start it at its first connection, "
+            f"import with --on-demand; see {ON_DEMAND_GUIDE}"
+        )
 
     def put_behind_relay(self, ids: Ids, ports: Iterator[int]) -> Block | None:
         """Moves the converted child to a private socket, and returns a relay for its own."""

@@ -345,6 +345,8 @@ class _Process:
                 command = command.replace("$!", "$OTP_PID")
             if is_daemon and process.get("command"):  # a shell stands in for it: see `_command`
                 command = f"({command}\n) && kill $OTP_PID"
+            elif process.get("command"):  # after a failure, a signal could cut its shutdown short
+                command = f"({command}\n) || true"
             fields["stop_command"] = [*self._shell, with_variables(command)]
         has_command = command or is_daemon
         if name != "SIGTERM" and not has_command:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from hypothesis import strategies as st
 
 from otp.cli.importers.blocks import Imported, to_yaml
 from otp.cli.importers.circus import from_circus, included, parse
+from otp.cli.main import main
 from otp.cli.run import AnyVariable
 from otp.spec.loader import loads
 from otp.spec.tree import ChildSpec, Supervisor, paths
@@ -19,7 +21,7 @@ WEB = f"{FD}\nuse_sockets = True\n[socket:Web]\n"
 
 
 def imported(*texts: str) -> Imported:
-    return from_circus(parse(texts), {"HOME": "/root"})
+    return from_circus(parse(texts), {"HOME": "/root"}, relays=True)
 
 
 def tree(*texts: str) -> dict[str, ChildSpec | Supervisor]:
@@ -208,3 +210,19 @@ def test_on_demand_without_a_socket_points_to_the_guide() -> None:
     assert "docs/otp/on-demand.md" in warning
     assert watcher("on_demand = True").autostart is True
     assert not imported("[watcher:w]\ncmd = run\non_demand = False").warnings
+
+
+def test_only_the_flag_hides_the_clients_behind_a_relay(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "circus.ini"
+    file.write_text(f"[watcher:w]\ncmd = run\non_demand = True\n{WEB}host = 0.0.0.0\nport = 80")
+
+    assert main(["import", str(file)]) == 0
+    printed = capsys.readouterr()
+    children: Any = loads(printed.out, imports=False).children
+    assert [(child.socket, child.autostart) for child in children] == [("0.0.0.0:80", True)]
+    assert "--on-demand" in printed.err
+
+    assert main(["import", str(file), "--on-demand"]) == 0
+    assert "id: w-port" in capsys.readouterr().out

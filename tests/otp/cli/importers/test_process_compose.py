@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -52,9 +53,12 @@ def process(lines: str, environ: dict[str, str] | None = None, **options: Any) -
         ("environment: ['A=x$NOT', 'B=${NOT:-y}']", "env", {"A": "x", "B": "y"}),
         ("description: $$PC_REPLICA_NUM", "env", {"PC_REPLICA_NUM": "0"}),
         ("shutdown: {signal: 2}", "stop_signal", "SIGINT"),
-        ("shutdown: {command: docker stop p}", "stop_command", ("bash", "-c", "docker stop p")),
-        ("shutdown: {command: a && b $$!}", "stop_command", ("bash", "-c", "a && b $OTP_PID")),
-        ("shutdown: {command: a & wait $$!}", "stop_command", ("bash", "-c", "a & wait $!")),
+        ("shutdown: {command: docker stop p}", "stop_command",
+         ("bash", "-c", "(docker stop p\n) || true")),
+        ("shutdown: {command: a && b $$!}", "stop_command",
+         ("bash", "-c", "(a && b $OTP_PID\n) || true")),
+        ("shutdown: {command: a & wait $$!}", "stop_command",
+         ("bash", "-c", "(a & wait $!\n) || true")),
         ("shutdown: {command: halt-it, signal: 99}", "stop_signal", "SIGTERM"),
         ("shutdown: {timeout_seconds: 3}", "shutdown", 3.0),
         ("shutdown: {parent_only: yes}", "stop_group", False),
@@ -299,6 +303,12 @@ def test_a_shutdown_command_stops_the_process(
     assert sorted(one.name for one in tmp_path.iterdir()) == before
     node.stop()
     assert sorted(one.name for one in tmp_path.iterdir()) == after
+
+
+def test_a_failing_shutdown_command_does_not_ask_for_the_stop_signal() -> None:
+    found: Any = tree("processes:\n  p: {command: run, shutdown: {command: echo bye; exit 1}}")["p"]
+
+    assert subprocess.check_output(found.stop_command, timeout=60) == b"bye\n"
 
 
 KEYS = st.sampled_from(
