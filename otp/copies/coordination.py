@@ -117,8 +117,8 @@ class Coordinator(GenServer):
         )
         self.store_error: CoordinationError | None = None
         """Why the store was not available at the last look."""
-        self.reported = False
-        """Whether the last report was about an error."""
+        self.reported_error = ""
+        """The last error of the store, until it works again."""
         self.known: Changes | None = None
         """Version and nodes of the last read, until something changes. It has no records."""
         self._changes_noticed = 0
@@ -158,11 +158,11 @@ class Coordinator(GenServer):
 
     def _report(self, store_error: CoordinationError | None) -> None:
         """Logs an error, but only the first one until the store works again."""
-        if self.reported != (store_error is not None):
+        if bool(self.reported_error) != (store_error is not None):
             back = "the record store is available again"
             text = f"{store_error}. {self._without_store}" if store_error else back
             print(f"{self.node}: {text}", file=sys.stderr)
-        self.reported = store_error is not None
+        self.reported_error = "" if store_error is None else str(store_error)
 
     def check_store(self) -> StoreHealth:
         """Finds out whether a takeover could change a record now."""

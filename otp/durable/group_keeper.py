@@ -133,7 +133,7 @@ class GroupKeeper(Coordinator):
         self._has_store = False
         self._is_reading = False  # the answer of the store is on its way
         self.store_error = None
-        self.reported = False
+        self.reported_error = ""
         self.handle_drained()
         self.send_interval(SCAN_SECONDS, _Scan())
 
@@ -423,7 +423,7 @@ class GroupKeeper(Coordinator):
         """Logs why the node waits, if that lasts. `Coordinator` logs the faults of the store."""
         if self._is_reading:
             return  # the answer of a slow store may end the problem
-        problem = "" if self.reported else self._problem
+        problem = "" if self.reported_error else self._problem
         if problem and self._waited_with == problem != self._logged:
             print(f"{self._group}: {problem}", file=sys.stderr)
             self._logged = problem
@@ -473,9 +473,8 @@ class GroupKeeper(Coordinator):
                 self.send(self._shard(key), CheckRecord())
         members = [records[key].members for key in self._numbers if key in records]
         problem = self._problem or (self._etcd.problem if self._etcd else "")
-        known = KnownRecords(
-            self._layout.nodes, members, problem, self._etcd.unreachable if self._etcd else ()
-        )
+        away = self._etcd.unreachable if self._etcd else ()
+        known = KnownRecords(self._layout.nodes, members, problem, away, self.reported_error)
         self.cast(f"{self._group}/{FRONT}", known)
 
     def _move_shards(self) -> None:

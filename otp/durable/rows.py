@@ -226,3 +226,5 @@ class KnownRecords(Message, frozen=True, tag="otp.DurableRecords"):
     problem: str
     away_members: tuple[str, ...] = ()
     """The members of etcd that do not answer."""
+    last_error: str = ""
+    """Why the store has failed a request. A full one can still be read, so it has no `problem`."""

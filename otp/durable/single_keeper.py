@@ -27,6 +27,7 @@ from otp.durable.missing.guard import DataGuard
 from otp.durable.missing.messages import AcceptData, CreateData, DataRequest, GetDataStatus
 from otp.durable.reporter import ReportedCalls
 from otp.durable.requests import GetReported, Reporting
+from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record
 from otp.worker.gen_server import From
 from otp.worker.rights import Rights
@@ -79,6 +80,15 @@ class SingleKeeper(Coordinator):
     def terminate(self, reason: Reason) -> None:
         if hasattr(self, "records"):
             super().terminate(reason)
+
+    def _report(self, store_error: CoordinationError | None) -> None:
+        """Also tells the front. It does so at each error, since the front may have restarted."""
+        if store_error is not None or self.reported_error:
+            own = (self.node,)
+            members: list[tuple[str, ...]] = [own] * self._config.shards
+            known = KnownRecords(own, members, "", last_error=str(store_error or ""))
+            self.cast(f"{self._child}/{FRONT}", known)
+        super()._report(store_error)
 
     def _poll_for_folder(self) -> None:
         if self._data.may_open():

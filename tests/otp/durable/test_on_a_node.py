@@ -18,10 +18,12 @@ from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.copies.store import Store
 from otp.testing import eventually
 from tests.otp.durable.accounts import Account, Hasty, Item, NoMoney, bank
+from tests.otp.durable.early_explanations import EARLY_SECONDS
 from tests.otp.programs import run_otp, write
 from tests.support.errors import raises
 
 SECONDS = 60
+EXPLAIN_EARLY = "tests.otp.durable.early_explanations:setup"
 
 
 def account(node, key="ann", **options):
@@ -225,19 +227,16 @@ def test_a_trimmed_log_stays_small_and_opens_again(grow, folder):
     assert account(grow(bank(folder))).read() == 5
 
 
-def test_a_full_disk_is_explained_and_loses_nothing(grow, folder):
-    node = grow(bank(folder, child={"rlimits": {"fsize": "512K"}}))
+def test_a_full_disk_is_explained_and_loses_nothing(otp_start, folder):
+    node = otp_start(bank(folder, child={"rlimits": {"fsize": "512K"}}), setup=EXPLAIN_EARLY)
     account(node).deposit(5)
 
-    def explained():
-        with pytest.raises(otp.CallTimeout) as raised:
-            account(node, timeout=1).fill(900_000)
-        return "free some space on the disk of `dir`" in str(raised.value)
-
-    eventually(explained, within=SECONDS)  # on a busy machine, the explanation can be too late
+    with pytest.raises(otp.CallTimeout, match="free some space on the disk of `dir`"):
+        account(node, timeout=EARLY_SECONDS + 0.5).fill(900_000)
     assert account(node).deposit(1) == 6
+
     remove(node)
-    node = grow(bank(folder))
+    node.start_child("/", *bank(folder).children)
     account(node).fill(900_000)
     assert account(node).read() == 6
 
@@ -246,7 +245,9 @@ def test_a_full_disk_is_explained_and_loses_nothing(grow, folder):
 @pytest.mark.long
 def test_a_child_goes_on_when_its_disk_has_space_again(otp_start, folder, tmp_path):
     full, (child,) = tmp_path / "full", bank(folder).children
-    node = otp_start(otp.Supervisor("root"), environ=with_disk("full_disk", full))
+    node = otp_start(
+        otp.Supervisor("root"), environ=with_disk("full_disk", full), setup=EXPLAIN_EARLY
+    )
     full.touch()
     with pytest.raises(otp.SupervisorError, match="is full"):
         node.start_child("/", child)
@@ -255,12 +256,13 @@ def test_a_child_goes_on_when_its_disk_has_space_again(otp_start, folder, tmp_pa
     account(node).deposit(5)
     full.touch()
 
-    def explained():
-        with pytest.raises(otp.CallTimeout) as raised:
-            account(node, timeout=2).fill(900_000)
-        return "disk" in str(raised.value)
+    with pytest.raises(otp.CallTimeout, match="free some space"):
+        account(node, timeout=EARLY_SECONDS + 0.5).fill(900_000)
 
-    eventually(explained, within=SECONDS)
+    # The shard's next process cannot even change its record, so only the store knows the cause.
+    with pytest.raises(otp.CallTimeout, match=r"records\.sqlite: the disk is full"):
+        account(node, timeout=EARLY_SECONDS + 8).read()
+
     full.unlink()
     assert account(node).deposit(1) == 6
 
