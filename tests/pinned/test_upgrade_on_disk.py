@@ -1,4 +1,4 @@
-"""A node of the last release keeps running while today's version is installed over it."""
+"""A node of a release keeps running while today's version is installed over it."""
 
 import os
 import pkgutil
@@ -78,9 +78,15 @@ def test_late_imports_are_those_in_functions_and_strings(tmp_path):
     }
 
 
+@pytest.fixture(params=releases()[releases().index("62d5aa28") :])
+def installed(request, tmp_path):
+    """The code of each release since 0.5.0, whose nodes may still be running."""
+    return code_of(request.param, tmp_path)
+
+
 @pytest.mark.long
-def test_all_that_the_last_release_imports_late_is_pinned(tmp_path):
-    found = set(late_imports(code_of(releases()[-1], tmp_path)))
+def test_all_that_a_release_imports_late_is_pinned(installed):
+    found = set(late_imports(installed))
     preloaded = {path for importer, path in found if importer == PRELOADER}
     paths = {
         path
@@ -100,10 +106,10 @@ def test_all_that_the_last_release_imports_late_is_pinned(tmp_path):
 
 
 class OldNode:
-    """A node of the last release, with TLS and alerts."""
+    """A node of a release, with TLS and alerts."""
 
-    def __init__(self, parent):
-        self.installed = code_of(releases()[-1], parent)
+    def __init__(self, installed, parent):
+        self.installed = installed
         self.environ = os.environ | {"PYTHONPATH": str(self.installed)}
 
         self.project = parent / "shop"
@@ -132,17 +138,17 @@ class OldNode:
 
 
 @pytest.fixture
-def old_node(tmp_path, monkeypatch):
+def old_node(installed, tmp_path, monkeypatch):
     with tempfile.TemporaryDirectory() as runs:  # `tmp_path` is too long for a socket
         monkeypatch.setenv(RUNS_DIR, runs)
-        node = OldNode(tmp_path)
+        node = OldNode(installed, tmp_path)
         node.otp("run", "-d", "tree.yaml")
         yield node
         node.otp("stop")
 
 
 @pytest.mark.long
-def test_a_node_of_the_last_release_restarts_its_mailroom_after_an_upgrade(old_node):
+def test_a_node_of_a_release_restarts_its_mailroom_after_an_upgrade(old_node):
     assert old_node.otp("call", "counter", "add") == "1"
     old_node.upgrade_on_disk()
 
