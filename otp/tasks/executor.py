@@ -245,8 +245,8 @@ class Executor(futures.Executor):
         """Runs a generator function in a process, and yields each of its results as it arrives.
 
         If the program leaves the iterator early, the generator ends at its next result. It also
-        ends if a shutdown would wait for ever, because nobody reads. The iterator then yields the
-        results that had arrived, and raises RuntimeError.
+        ends if a shutdown would wait for ever, because no thread can read. The iterator then yields
+        the results that had arrived, and raises RuntimeError.
         """
         from otp.tasks.generators import results
 

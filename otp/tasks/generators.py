@@ -45,6 +45,7 @@ def results(
     """Yields the results of a call that `submit` runs. `new_path` gives a path for a socket."""
     with stream:
         future, connection = _start(new_path(), submit, call)
+        stream.future = future
         if connection is not None:
             stream.connection = connection
             with connection.makefile("rb") as file:
@@ -55,7 +56,6 @@ def results(
                         break
                     stream.note_result()
                     yield pickling.loads(data)
-                    stream.note_read()
 
     if future.result() == ENDED_EARLY:  # or it raises what has ended the generator
         raise RuntimeError(

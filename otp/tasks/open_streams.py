@@ -4,24 +4,27 @@ A shutdown waits for all calls, and the call of a generator waits for its reader
 it asks the worker of each abandoned stream to stop. A worker does that only if it is blocked at
 that moment, and the results that it has sent stay readable.
 
-Python cannot say whether some thread will read an iterator later. The thread that read it last is
-trusted for as long as it works. Any other thread gets UNREAD_SECONDS_MAX to begin.
+Python cannot say whether some thread will read an iterator later. So streams count as abandoned
+only in a deadlock: when every other thread of the program waits for another one, without a timeout.
 """
 
 from __future__ import annotations
 
+import gc
 import os
 import select
 import socket
 import sys
 import threading
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
+from concurrent.futures import Future
 from contextlib import suppress
-from typing import Literal
+
+from otp.client.tasks import CallThread
 
 UNREAD_SECONDS_MAX = 10.0
-"""How long a shutdown waits for another thread of the program to take over an iterator."""
+"""How long a deadlock must last. A thread that was just woken still looks as if it were waiting."""
 ASK_SECONDS = 0.05
 """The pause between two requests to stop."""
 
@@ -34,11 +37,11 @@ class Stream:
     def __init__(self, executor: object) -> None:
         self.executor = executor
         self.connection: socket.socket | None = None
+        self.future: Future[str | None] | None = None
         self.read_at = 0.0
 
     def __enter__(self) -> None:
         self._pid = os.getpid()
-        self.note_read()
         _streams.add(self)
 
     def __exit__(self, *_: object) -> None:
@@ -49,15 +52,9 @@ class Stream:
             if os.getpid() == self._pid:  # a forked child's copy must not keep the worker waiting
                 self.connection.shutdown(socket.SHUT_RDWR)
 
-    def note_read(self) -> None:
-        """Remembers that this thread asks for a result now."""
-        self.reader = threading.current_thread()
-        self.is_waited_for = True
-
     def note_result(self) -> None:
         """Remembers that the reader gets its result now."""
         self.read_at = time.monotonic()
-        self.is_waited_for = False
 
     def ask_to_stop(self) -> None:
         """Asks the worker to end the generator, if it is waiting for a reader now."""
@@ -75,13 +72,26 @@ def join(threads: Collection[threading.Thread], executor: object | None) -> None
 
     With None, they are those of all executors, and the program is exiting.
     """
-    began = time.monotonic()
+    active_at = time.monotonic()
     for thread in threads:
         while thread.is_alive() and (streams := _streams_of(executor)):
             thread.join(ASK_SECONDS)
+            others = _other_threads()
+            now = time.monotonic()
+
+            # Greenlets are not listed among the threads.
+            if not others <= {*threads} or "gevent" in sys.modules:
+                active_at = max(active_at, *(stream.read_at for stream in streams))
+                if any(map(_can_go_on, others)):
+                    active_at = now
+                if now <= active_at + UNREAD_SECONDS_MAX:
+                    continue
+                if _has_other_greenlets():  # last, since the search is slow
+                    active_at = now
+                    continue
+
             for stream in streams:
-                if _is_abandoned(stream, threads, began, is_exiting=executor is None):
-                    stream.ask_to_stop()
+                stream.ask_to_stop()
         thread.join()
 
 
@@ -89,50 +99,53 @@ def _streams_of(executor: object | None) -> list[Stream]:
     return [one for one in _streams.copy() if executor is None or one.executor is executor]
 
 
-def _is_abandoned(
-    stream: Stream, own_threads: Iterable[threading.Thread], began: float, *, is_exiting: bool
-) -> bool:
-    """Whether no thread will read this stream during a shutdown, which waits since `began`."""
-    others = {*threading.enumerate()} - {threading.current_thread()}
-    reader = stream.reader
+def _other_threads() -> set[threading.Thread]:
+    """Returns the other threads, without those that only forward logs or redraw progress bars."""
+    return {
+        thread
+        for thread in threading.enumerate()
+        if thread is not threading.current_thread()
+        if not thread.name.startswith("otp-log-") and type(thread).__module__ != "tqdm._monitor"
+    }
 
-    if reader in others:
-        if stream.is_waited_for or _may_read_on(reader, others, own_threads, is_exiting=is_exiting):
-            return False
-    elif others <= {*own_threads} and "gevent" not in sys.modules:  # greenlets are not listed
+
+def _can_go_on(thread: threading.Thread) -> bool:
+    """Whether a thread may run on without the help of another. In doubt, it may."""
+    frame = sys._current_frames().get(thread.ident or 0)
+    owner = getattr(getattr(thread, "_target", None), "__self__", None)
+    if isinstance(owner, CallThread):
+        while frame is not None and frame.f_code.co_name != "_invoke_callbacks":
+            frame = frame.f_back
+        is_in_callback = frame is not None
+        return is_in_callback or _expects_result(owner)
+
+    if frame is None:
         return True
 
-    return time.monotonic() > max(began, stream.read_at) + UNREAD_SECONDS_MAX
-
-
-def _may_read_on(
-    reader: threading.Thread,
-    others: set[threading.Thread],
-    own_threads: Iterable[threading.Thread],
-    *,
-    is_exiting: bool,
-) -> bool:
-    """Whether the reader is working, or waits for one of the `others` that is."""
-    if is_exiting or _activity(reader) == "idle":
-        # Python's exit does not wait for daemon threads, and they seldom give a pool its work.
-        counted = {thread for thread in others if not thread.daemon}
-    else:
-        counted = {reader} | others.difference(own_threads)
-    return any(_activity(thread) == "working" for thread in counted)
-
-
-def _activity(thread: threading.Thread) -> Literal["idle", "at a queue", "working"]:
-    """Says whether a thread is idle in a thread pool, or waits at a `queue.Queue`."""
-    frame = sys._current_frames().get(thread.ident or 0)
-    while frame is not None and frame.f_globals.get("__name__") == "threading":
-        frame = frame.f_back
-    if frame is None:
-        return "working"
-
     module = frame.f_globals.get("__name__")
-    if module == "concurrent.futures.thread" and frame.f_code.co_name == "_worker":
-        return "idle"
-    return "at a queue" if module == "queue" else "working"
+    function = frame.f_code.co_name
+    if module == "threading" and function in ("wait", "join", "_wait_for_tstate_lock"):
+        return frame.f_locals.get("timeout") not in (None, -1)
+    return (module, function) != ("concurrent.futures.thread", "_worker")
+
+
+def _expects_result(thread: CallThread) -> bool:
+    """Whether a call other than a generator is running. Its result may wake a reader."""
+    calls = thread._unfinished.copy()
+    futures = {stream.future for stream in _streams.copy()} - {None}
+    generators = sum(getattr(call, "future", None) in futures for call in calls)
+    return generators < min(len(calls), getattr(thread, "workers", len(calls)))
+
+
+def _has_other_greenlets() -> bool:
+    """Whether gevent has an unfinished greenlet that is neither this one nor a thread."""
+    gevent = sys.modules.get("gevent")
+    if gevent is None:
+        return False
+
+    known = {id(gevent.getcurrent()), *(thread.ident for thread in threading.enumerate())}
+    greenlets = [one for one in gc.get_objects() if issubclass(type(one), gevent.Greenlet)]
+    return any(one for one in greenlets if id(one) not in known)
 
 
 if hasattr(os, "register_at_fork"):  # Windows cannot fork

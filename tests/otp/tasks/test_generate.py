@@ -1,4 +1,4 @@
-"""`Executor.generate` never looks complete when it is not, and never holds up a shutdown."""
+"""`Executor.generate` never looks complete when it is not, and never deadlocks a shutdown."""
 
 from __future__ import annotations
 
@@ -51,22 +51,25 @@ def on_pool(on_shared_node):
 @pytest.fixture
 def impatient(monkeypatch):
     """The process of pytest has other threads, which might take over an iterator."""
-    monkeypatch.setattr(open_streams, "UNREAD_SECONDS_MAX", 0.0)
+    monkeypatch.setattr(open_streams, "UNREAD_SECONDS_MAX", 0.1)
+    of_pytest = {*threading.enumerate()}
+    other_threads = open_streams._other_threads
+    monkeypatch.setattr(open_streams, "_other_threads", lambda: other_threads() - of_pytest)
 
 
 def after_some_checks(monkeypatch):
     """Returns an event that is set when a shutdown has looked at its streams five times."""
     checks = []
     event = threading.Event()
-    is_abandoned = open_streams._is_abandoned
+    other_threads = open_streams._other_threads
 
-    def count(*arguments, **keywords):
+    def count():
         checks.append(None)
         if len(checks) == 5:
             event.set()
-        return is_abandoned(*arguments, **keywords)
+        return other_threads()
 
-    monkeypatch.setattr(open_streams, "_is_abandoned", count)
+    monkeypatch.setattr(open_streams, "_other_threads", count)
     return event
 
 
@@ -153,7 +156,7 @@ def test_a_thread_that_reads_slowly_gets_everything(on_pool, impatient, monkeypa
 
 
 @pytest.mark.long
-def test_a_thread_can_take_over_during_the_shutdown(on_pool, monkeypatch):
+def test_a_thread_can_take_over_during_the_shutdown(on_pool, impatient, monkeypatch):
     checked = after_some_checks(monkeypatch)
     results = on_pool.generate(rows, MORE_THAN_FITS)
     next(results)
@@ -163,6 +166,38 @@ def test_a_thread_can_take_over_during_the_shutdown(on_pool, monkeypatch):
         on_pool.shutdown()
 
     assert reader.result() == list(range(1, MORE_THAN_FITS))
+
+
+@pytest.mark.long
+def test_another_running_call_may_still_wake_a_reader(gate):
+    with otp.Executor(2) as executor:
+        results = executor.generate(rows, MORE_THAN_FITS)
+        next(results)
+        thread = executor._thread.thread
+        assert not open_streams._can_go_on(thread)
+
+        executor.submit(gate.wait)
+        gate.arrived()
+        assert open_streams._can_go_on(thread)
+
+        gate.open()
+        results.close()
+
+
+@pytest.mark.long
+def test_a_greenlet_can_take_over_during_the_shutdown(on_pool, impatient, monkeypatch):
+    if not is_under_gevent():
+        pytest.skip("greenlets run during a shutdown only after gevent's patches")
+    import gevent
+
+    checked = after_some_checks(monkeypatch)
+    results = on_pool.generate(rows, MORE_THAN_FITS)
+    next(results)
+
+    reader = gevent.spawn(lambda: checked.wait(SECONDS_MAX) and list(results))
+    on_pool.shutdown()
+
+    assert reader.get() == list(range(1, MORE_THAN_FITS))
 
 
 @pytest.mark.long
@@ -269,6 +304,11 @@ results, ahead = executor.generate(rows), queue.Queue(1)
 threading.Thread(target=lambda: [*map(ahead.put, results)], daemon=True).start()
 ahead.get()
 executor.shutdown()""",
+    "a call of another executor": """
+open_streams.UNREAD_SECONDS_MAX = 0.1
+with otp.Executor(1) as other, executor:
+    results = executor.generate(rows)
+    other.submit(abs, next(results)).result()""",
     "a fork that has a copy of the connection": """
 results = executor.generate(rows)
 next(results)
@@ -283,7 +323,7 @@ os.kill(child, 9)""",
 @pytest.mark.long
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_program_ends_after(ending):
-    if "queue" in ending and is_under_gevent():
+    if ("queue" in ending or "daemon" in ending) and is_under_gevent():
         pytest.skip("the stack of a greenlet cannot be seen")
 
     done = run_python("-W", "ignore::DeprecationWarning", "-c", PROGRAM + ENDINGS[ending])
