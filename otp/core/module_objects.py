@@ -2,10 +2,14 @@
 
 That is so for a bare `object()`, whose only use is `is`, and for a variable of a script that cannot
 be pickled, such as `db` after `from store import db`. All other objects are copied.
+
+An import can have effects, such as emptying a file. So no module is imported for a call that can do
+without it.
 """
 
 from __future__ import annotations
 
+import builtins
 import dis
 import functools
 import sys
@@ -107,6 +111,8 @@ def reduce_sentinel(value: object) -> Any:
 
 
 def _find_sentinel(places: list[Place]) -> Any:
+    if script.may_import:  # else the zygote leaves the choice to its child, which has more modules
+        places = [place for place in places if place[0] in sys.modules]
     try:
         return _find(places, "object")
     except LookupError:
@@ -119,27 +125,44 @@ def _find_sentinel(places: list[Place]) -> Any:
 def reduce_import(program: Program, path: str, value: Any, places: list[Place]) -> tuple[Any, ...]:
     """Returns how to set a variable that has arrived only as the reason why it cannot be sent."""
     arguments = program.id, path, places, type(value).__qualname__
-    return reduce_newer(_import_variable, arguments, older=functools.partial(tuple))
+    return reduce_newer(_offer_variable, arguments, older=functools.partial(tuple))
 
 
-def _import_variable(id: str, path: str, places: list[Place], kind: str) -> None:
-    """A failure must not fail the call, which may never use the variable."""
+def _offer_variable(id: str, path: str, places: list[Place], kind: str) -> None:
     program = script.get(id)
-    if path not in program.unsent:
-        return  # an initializer has set it
+    if path in program.unsent:  # else an initializer has set it
+        why = program.unsent[path]
+        program.importable[path] = functools.partial(_import_variable, id, path, places, kind, why)
+
+
+def _import_variable(id: str, path: str, places: list[Place], kind: str, why: str) -> None:
+    program = script.get(id)
     try:
         value = _find(places, kind)
     except LookupError as error:
-        program.unsent[path] += f", and {error}"
+        program.unsent[path] = f"{why}, and {error}"
         return
     program.set(path, value)
-    del program.unsent[path]
+
+
+class ImportingBuiltins(dict[str, Any]):
+    """Imports a variable at its first use: Python looks for a missing global among the builtins."""
+
+    def __init__(self, program: Program) -> None:
+        super().__init__(vars(builtins))  # the interpreter reads some of them directly
+        self._program = program
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self._program.importable:
+            return builtins.__dict__[name]
+        self._program.importable[name]()
+        return self._program.variables[name]
 
 
 def announce(path: str, place: Place) -> None:
     """Says that workers have their own object."""
     say_once(
-        f"{path} cannot be pickled, so each worker imports its own {'.'.join(place)}. "
+        f"{path} cannot be pickled, so a worker that uses it imports {'.'.join(place)}. "
         "Your script's changes to it do not arrive there; make them in the worker, for example in "
         "the initializer"
     )

@@ -107,6 +107,8 @@ class Program:
         """The last version of each variable that the program has sent."""
         self.unsent: dict[str, str] = {}
         """Variables that cannot be pickled, and why."""
+        self.importable: dict[str, Callable[[], None]] = {}
+        """For those that a module has: a function that tries to set the variable from there."""
         self.cells: dict[int, CellType] = {}
         """Variables that several functions of the script have captured."""
         self._waiting: dict[str, bytes | memoryview] = {}
@@ -141,6 +143,7 @@ class Program:
         """Keeps the pickles of variables, for `apply` and `find`."""
         for path, version, data in changed:
             self.versions[path] = version
+            self.importable.pop(path, None)
             if isinstance(data, str):
                 self.unsent[path] = data
             elif data is not None:
@@ -192,6 +195,8 @@ class Program:
         name, *rest = path.split(".")
         if name in self._waiting:
             self._load(name)
+        if name in self.importable and name not in self.variables:
+            self.importable[name]()
         try:
             value = self.variables[name]
         except KeyError:

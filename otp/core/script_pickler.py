@@ -37,7 +37,7 @@ from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
-from otp.core.module_objects import reduce_sentinel
+from otp.core.module_objects import ImportingBuiltins, reduce_sentinel
 from otp.core.newer import reduce_newer
 from otp.core.pickled import Reduced
 from otp.core.script import MAIN, Need, Program
@@ -291,7 +291,19 @@ def _function_state(function: FunctionType) -> dict[str, Any]:
 
 def _make_function(where: str, is_script: bool, code: CodeType, cells: Any) -> FunctionType:
     variables = script.namespace(where) if is_script else script.imported(where).__dict__
-    return FunctionType(code, variables, None, None, cells)
+    importable = script.get(where).importable if is_script else {}
+    if not importable or names_in(code).isdisjoint(importable):
+        return FunctionType(code, variables, None, None, cells)
+
+    # A function keeps the builtins that it was created with. These are slower, so they stay in
+    # place only for an inner function that needs them, which is created later.
+    before = variables["__builtins__"]
+    variables["__builtins__"] = ImportingBuiltins(script.get(where))
+    function = FunctionType(code, variables, None, None, cells)
+    inner = [part for part in code.co_consts if isinstance(part, CodeType)]
+    if all(names_in(part).isdisjoint(importable) for part in inner):
+        variables["__builtins__"] = before
+    return function
 
 
 def _set_function_state(function: FunctionType, state: Any) -> None:

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Callable
 from enum import Enum
 from itertools import repeat
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
@@ -122,6 +122,10 @@ class _Sent:
         """Classes come first, then functions: other values may need them when they are loaded."""
         if is_script_class(value, path):
             self.order = path.count(".")
+        elif "." not in path and (type(value) is ModuleType or is_imported(value)):
+            self.order = 99  # a bare `object()` is found only in a module that is imported by then
+        elif type(value) is object and "." not in path:
+            self.order = 102
         elif isinstance(value, FunctionType | staticmethod | classmethod | property):
             self.order = 100
 
@@ -179,7 +183,7 @@ class _Found:
         for path, one in sent:
             if origins := self.pickles[path].places:
                 reduced = module_objects.reduce_import(program, path, one.value, [*origins])
-                name = f"{_HIDDEN}import_{path.replace('.', ' ')}__"
+                name = f"{_HIDDEN}import_{path}__"
                 imports.append(Variable(name, one.version, pickle.dumps(Reduced(*reduced), 5)))
 
         newer = self._unnoticed_changes(program)
@@ -309,7 +313,10 @@ class Sender:
 
         if script_subclasses.is_mentioned(_values(found), found.names):
             variables.append(self._collect_subclasses(names, found, snapshot))
-        variables[:0] = map(_submodule, submodules.mentioned(_values(found), found.names))
+        # Twice, since loading the variables may both use submodules and import their packages.
+        used = submodules.mentioned(_values(found), found.names)
+        variables[:0] = [_submodule(name, "before") for name in used]
+        variables += [_submodule(name, "after") for name in used]
         if self._program.is_own and any(one.places for one in found.pickles.values()):
             for path in _probably_used(names, found):
                 if places := found.pickles[path].places:
@@ -477,15 +484,17 @@ class Sender:
             return _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
 
     def _places(self, path: str, value: Any) -> tuple[module_objects.Place, ...]:
+        if "." in path:
+            return ()  # only the first use of a global variable can be noticed
         places = module_objects.places_of(value, self._program)
         if not places or module_objects.is_set_by_function(path, self._program):
             return ()
         return tuple(places)
 
 
-def _submodule(name: str) -> Variable:
-    """Returns a hidden variable that imports a submodule, once in each worker."""
-    path = f"{_HIDDEN}submodule_{name.replace('.', ' ')}__"
+def _submodule(name: str, when: str) -> Variable:
+    """Returns a hidden variable that offers a submodule, once in each worker."""
+    path = f"{_HIDDEN}submodule_{when}_{name.replace('.', ' ')}__"
     return Variable(path, 0, pickle.dumps(Reduced(*submodules.reduce_import(name)), 5))
 
 

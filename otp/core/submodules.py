@@ -1,12 +1,15 @@
 """Lets a worker import the submodules that a script's code uses.
 
 After `import http.client`, the script's variable is the package `http`. Importing that in a worker
-does not give it the attribute `client`.
+does not give it the attribute `client`. An import can have effects, so a submodule outside the
+standard library is imported only when code asks for that attribute.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+import sys
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from functools import partial
 from types import ModuleType
 from typing import Any
@@ -44,15 +47,46 @@ def _variables(module: Any) -> dict[str, Any]:
 
 def reduce_import(name: str) -> tuple[Any, ...]:
     """Returns how to pickle the import of a submodule."""
-    return reduce_newer(_import, (name,), older=partial(tuple))
+    return reduce_newer(_offer, (name,), older=partial(tuple))
 
 
-def _import(name: str) -> str:
-    """Returns the error of the import, if any. It must not fail a call that never uses it."""
-    try:
-        script.imported(name)
-    except script.NotImported:
-        raise  # the zygote leaves the whole pickle to its child
-    except (Exception, SystemExit) as error:  # an import runs user code
-        return repr(error)
-    return ""
+def _offer(name: str) -> None:
+    """Lets each imported package on the way to a submodule import the next part on demand."""
+    parts = name.split(".")
+    if parts[0] in sys.stdlib_module_names:
+        with suppress(ImportError):  # it must not fail a call that never uses it
+            script.imported(name)
+        return
+
+    for count in range(1, len(parts)):
+        package = sys.modules.get(".".join(parts[:count]))
+        if package is not None and parts[count] not in _variables(package):
+            variables = _variables(package)
+            if not isinstance(variables.get("__getattr__"), _OnDemand):
+                variables["__getattr__"] = _OnDemand(package.__name__, variables.get("__getattr__"))
+            variables["__getattr__"].wanted.add(name)
+
+
+class _OnDemand:
+    """The `__getattr__` of a package. If the package has its own, that comes first."""
+
+    def __init__(self, package: str, own: Callable[[str], Any] | None) -> None:
+        self._package = package
+        self._own = own
+        self.wanted: set[str] = set()
+
+    def __call__(self, attribute: str) -> Any:
+        name = f"{self._package}.{attribute}"
+        below = [one for one in self.wanted.copy() if f"{one}.".startswith(f"{name}.")]
+        try:
+            if self._own is None:
+                raise AttributeError(f"module {self._package!r} has no attribute {attribute!r}")
+            value = self._own(attribute)
+        except AttributeError:
+            if not below:
+                raise
+            value = script.imported(name)
+
+        for one in below:
+            _offer(one)
+        return value

@@ -511,6 +511,47 @@ def test_a_worker_imports_the_submodules_that_the_code_uses(tmp_path: Path) -> N
     assert run_with_modules(SUBMODULES, tmp_path) == []
 
 
+REPORT = """
+out, MISSING = open("report.txt", "w"), object()
+"""
+IMPORT_WITH_AN_EFFECT = """
+import app.parts.report
+from app.parts.report import MISSING, out
+print("header", file=out, flush=True)
+
+def by_name(is_used=False):
+    return is_used and next(out.name for _ in range(1))
+def by_package(is_used=False):
+    return is_used and app.parts.report.out.name
+def by_default(value=MISSING):
+    return value is MISSING
+def with_own():
+    globals().setdefault("out", "own")
+    return out
+
+with otp.Executor(1) as executor:
+    for function in (by_name, by_package, by_default):
+        compare(executor, function)
+    assert executor.submit(with_own).result(30) == "own"
+with open("report.txt") as file:
+    assert file.read() == "header\\n"
+
+same(lambda: by_name(True))
+same(lambda: by_package(True))
+out.close()
+"""
+
+
+@pytest.mark.long
+def test_a_worker_imports_a_module_only_when_a_call_needs_it(tmp_path: Path) -> None:
+    (tmp_path / "app/parts").mkdir(parents=True)
+    (tmp_path / "app/parts/report.py").write_text(REPORT)
+
+    notice, *_ = run_with_modules(IMPORT_WITH_AN_EFFECT, tmp_path)
+
+    assert "report.out" in notice
+
+
 UNLOADABLE = """
 import otp
 
