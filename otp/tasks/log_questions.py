@@ -98,9 +98,8 @@ def answer(subject: str, *arguments: Any) -> Any:
         return can_load(*arguments)
     if subject == "file":
         return open_for_worker(*arguments)
-    if subject == "module":
-        return arguments[0] in sys.modules
-    return current_setup()
+    assert subject == "module"
+    return arguments[0] in sys.modules
 
 
 # ---------------------------------------------------------------- in the worker
@@ -125,15 +124,6 @@ class Program:
     def connect(self, path: str) -> None:
         """Directs all further questions to this socket."""
         self._questions = Questions(path)
-
-    def setup(self) -> Setup:
-        """Returns how the program's logging is set up now."""
-        try:
-            setup: Setup = self._ask("setup")
-        except NoAnswer:
-            return self._setup
-        self._setup = setup
-        return setup
 
     def has_log_file(self, path: str) -> bool:
         """Whether the program writes to this file, so that a worker must not empty it."""

@@ -108,8 +108,6 @@ class ToProgram(logging.Handler):
         self._initializer_levels: dict[logging.Logger, int] = {}
         self._running = _Running()
         self._inherited = _Inherited(self._take_for_root) if "root" in setup.handled else None
-        self._represented = {"root"} if self._inherited is not None else set()
-        """The loggers that have got a stand-in for the program's handlers."""
         self._default = _StandIn()
         if self._inherited is not None:
             logging.root.addHandler(self._inherited)
@@ -134,7 +132,7 @@ class ToProgram(logging.Handler):
         """Wraps the functions of `logging` that a record passes. There are no hooks for this."""
         call_handlers, basic_config = logging.Logger.callHandlers, logging.basicConfig
         handle, handle_error = logging.Handler.handle, logging.Handler.handleError
-        has_handlers, open_file = logging.Logger.hasHandlers, logging.FileHandler._open
+        open_file = logging.FileHandler._open
         running = self._running
 
         def call_and_forward(logger: logging.Logger, record: logging.LogRecord) -> None:
@@ -170,11 +168,6 @@ class ToProgram(logging.Handler):
             else:  # `logging.error` wants a default handler, but the program may have its own now
                 logging.root.addHandler(self._default)
 
-        def has_handlers_in_either(logger: logging.Logger) -> bool:
-            if not has_handlers(logger):
-                self._represent_handlers(logger)
-            return has_handlers(logger)
-
         def open_without_emptying(handler: logging.FileHandler) -> Any:
             mode = handler.mode
             if "w" in mode and self._program.has_log_file(handler.baseFilename):
@@ -185,7 +178,6 @@ class ToProgram(logging.Handler):
                 handler.mode = mode
 
         for owner, name, replacement in (
-            (logging.Logger, "hasHandlers", has_handlers_in_either),
             (logging.FileHandler, "_open", open_without_emptying),
             (logging.Logger, "callHandlers", call_and_forward),
             (logging.Handler, "handle", handle_and_note),
@@ -207,28 +199,6 @@ class ToProgram(logging.Handler):
         if self._inherited in logging.root.handlers:
             return "kept"
         return "imported" if self._inherited.is_closed_by_import else "removed"
-
-    def _represent_handlers(self, logger: logging.Logger) -> None:
-        """Adds a stand-in for the nearest handlers of the program, so that a guard skips its setup.
-
-        It is a real entry, since `while hasHandlers(): removeHandler(handlers[0])` needs one. It
-        comes only on demand, since other code expects `handlers[0]` to be the one that it added.
-        """
-        setup = self._program.setup()
-        for one in log_handlers.chain(logger):
-            if one.name in setup.handled and one.name not in self._represented:
-                self._represented.add(one.name)
-                one.addHandler(_StandIn())
-                self._adopt_levels(setup.levels)
-                return
-
-    def _adopt_levels(self, levels: dict[str, int]) -> None:
-        """Sets the levels that a skipped setup has set in the program, after its first call."""
-        for name, level in levels.items():
-            logger = _logger(name)
-            if logger.level == self._first_levels.get(logger, logging.NOTSET):
-                logger.setLevel(level)
-                self._first_levels[logger] = level
 
     def _is_shared_buffer(self, handler: logging.Handler) -> bool:
         """Whether the program has this queue or buffer too, so that both could write a record."""

@@ -34,6 +34,7 @@ REPEATED_GUARDS = (
     "not logger.handlers",
     "not any(isinstance(one, logging.FileHandler) for one in logger.handlers)",
     "not is_set_up",
+    "not logger.hasHandlers()",
 )
 """These let a worker set up a named logger again. It then writes the records by itself."""
 
@@ -56,7 +57,7 @@ class Writer:
         self.main.append("getLogger('library').addHandler(logging.NullHandler())")
         self.random.choice([self.dict_config, self.basic_config, self.root_guard, list])()
         for _ in range(self.random.randint(1, 4)):
-            self.random.choice([self.add_handler, self.set_level, self.guard, self.change])()
+            self.random.choice([self.add_handler, self.set_level, self.change])()
         if self.random.random() < 0.3:
             self.main.append(f"getLogger({self.random.choice(LOGGERS[1:3])!r}).propagate = False")
         if self.random.random() < 0.3:
@@ -66,7 +67,7 @@ class Writer:
             self.log_in_program()
             self.call()
             self.is_plain = self.is_plain and self.random.random() < 0.6
-            self.random.choice([self.add_handler, self.guard, self.change, self.raise_level])()
+            self.random.choice([self.add_handler, self.change, self.raise_level])()
         self.log_in_program()
         return "\n".join([HEAD, *self.functions, function("main(call)", self.main)])
 
@@ -131,10 +132,6 @@ class Writer:
             self.helper("", "True", [setup])
         else:
             self.helper("", guard, self.setup(self.handler()))
-
-    def guard(self):
-        name = f"part{next(self.numbers)}"
-        self.helper(name, "not logger.hasHandlers()", self.setup(self.handler()))
 
     def repeated_guard(self):
         setup = [*self.setup(self.handler(list(parts.FILE_HANDLERS))), "is_set_up = True"]

@@ -20,7 +20,7 @@ def judge(*arguments, fault=""):
 
 
 def test_random_setups_differ_only_by_allowances_that_are_all_needed():
-    done = judge("--seed=8", "--setups=12", "--needed")
+    done = judge("--seed=8", "--setups=19", "--needed")
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"needed: {' '.join(sorted(ROWS))}\n" in done.stdout
 

@@ -183,11 +183,9 @@ def log_whole(day):
     logging.getLogger("objects").error({"key": "secret"}, exc_info=Falsy(), extra=extra)
 
 
-def remove_handlers():
+def log_to_own_file(path):
     logger = logging.getLogger("objects")
     logger.propagate = False
-    count = 0
-    while logger.hasHandlers():
-        logger.removeHandler(logger.handlers[0])
-        count += 1
-    return count
+    if not logger.hasHandlers():
+        logger.addHandler(logging.FileHandler(path, "w"))
+    logger.error("worker")

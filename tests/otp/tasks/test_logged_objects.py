@@ -376,10 +376,11 @@ def test_a_delayed_file_is_emptied_once(tmp_path, end):
     assert output(tmp_path, case, "otp") == {"a.log": "worker\n" + end}
 
 
-def test_a_worker_sees_the_programs_handlers_and_can_remove_them(shop):
+def test_a_guarded_setup_gives_a_worker_its_own_file(shop, tmp_path):
     add_stream(shop)
     with otp.Executor(1) as executor:
-        assert executor.submit(log_workers.remove_handlers).result(SECONDS_MAX) == 1
+        executor.submit(log_workers.log_to_own_file, tmp_path / "own.log").result(SECONDS_MAX)
+    assert (tmp_path / "own.log").read_text() == "worker\n"
 
 
 # ---------------------------------------------------------------- other libraries
