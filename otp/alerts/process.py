@@ -27,6 +27,7 @@ from otp.core.alerts import (
     command_seconds,
 )
 from otp.core.frames import NodeConfig
+from otp.core.paths import is_in_any
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import AlertResult, AlertRound
 from otp.core.system.linux import become_subreaper, set_process_name
@@ -43,7 +44,10 @@ POLL_SECONDS_MAX = 3600.0
 def problems_of(found: Status) -> dict[str, str]:
     """Returns what makes `otp status --strict --jobs` fail: a line for each path and kind."""
     problems = {}
+    failed_servers = [one.path for one in found.warnings if one.kind == "failed_wake"]
     for row in found.down:
+        if is_in_any(row.path, failed_servers):  # each new attempt belongs to the same outage
+            continue
         why = f" ({one_line(row.last_exit)})" if row.last_exit else ""
         why += _give_up_above(row.path, found.notes)
         problems[row.path + DOWN] = f"{row.path}: {view.state_text(row, found.at)}{why}"
@@ -52,7 +56,9 @@ def problems_of(found: Status) -> dict[str, str]:
     for one in found.warnings:
         if one.kind not in (FAILED_PING, FAILED_ALERT):  # `Policy` has newer knowledge of these
             # A child in a crash loop is down in one check, and running in the next.
-            key = one.path + DOWN if one.kind == "crash_loop" else f"{one.path}: {one.kind}"
+            # A wake that hangs is down before it fails.
+            is_outage = one.kind in ("crash_loop", "failed_wake")
+            key = one.path + DOWN if is_outage else f"{one.path}: {one.kind}"
             problems[key] = f"{one.path}: {one.text}"
     if not (problems or found.ok):
         problems["the node: not ok"] = "something is wrong; see `otp status --strict --jobs`"

@@ -12,6 +12,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -74,7 +75,8 @@ class Relay:
         self._pids: frozenset[int] = frozenset()
         self._ready_until = -math.inf
         self._failed_until = -math.inf
-        self._sleep_at = reactor.now() + idle  # an earlier relay may have left the server running
+        self._sleep_at = reactor.now() + idle
+        self._needs_stop = True  # an earlier relay may have left the server running
         self._timer: Timer | None = None
         self._is_asking = False
         self._is_draining = False
@@ -215,9 +217,9 @@ class Relay:
                 self._admit_waiting()
             else:
                 self._ask(self._wake)
-        elif not self._clients:
+        elif self._needs_stop and not self._clients:
             if now >= self._sleep_at:
-                self._sleep_at = math.inf
+                self._needs_stop = False
                 self._ready_until = -math.inf
                 self._ask(self._sleep)
             else:
@@ -261,16 +263,21 @@ class Relay:
         try:
             return partial(self._on_woken, self._server.wake())
         except (OtpError, OSError) as error:
-            return partial(self._on_failed_start, error)
+            is_stopped = False
+            with suppress(OtpError, OSError):  # then the idle stop finds out
+                is_stopped = self._server.release_if_stopped()
+            return partial(self._on_failed_start, error, is_stopped)
 
     def _on_woken(self, pids: frozenset[int]) -> None:
+        self._needs_stop = True
         if pids:
             self._pids = pids
             self._ready_until = self._reactor.now() + POLL_SECONDS
             self._admit_waiting()
         self._advance_after(POLL_SECONDS)
 
-    def _on_failed_start(self, error: Exception) -> None:
+    def _on_failed_start(self, error: Exception, is_stopped: bool) -> None:
+        self._needs_stop = not is_stopped  # a stop could only hit a later start by hand
         self._log(f"cannot start {self._server.path}: {error}")
         if isinstance(error, StartFailed):
             self._failed_until = self._reactor.now() + FAILED_SECONDS
@@ -288,6 +295,7 @@ class Relay:
     def _sleep_later(self, error: Exception | None = None) -> None:
         if error is not None:
             self._log(f"cannot stop {self._server.path}: {error}; trying again")
+        self._needs_stop = True
         self._sleep_at = self._reactor.now() + RETRY_SECONDS
         self._advance()
 

@@ -75,8 +75,7 @@ class Server:
 
     def sleep(self) -> bool:
         """Stops the child. Returns False if another relay or an update still needs it."""
-        self.is_on_trial = False  # the next client deserves a new attempt
-        fcntl.flock(self._lock, fcntl.LOCK_UN)
+        self._release()
         if not self._try_lock(fcntl.LOCK_EX):
             return False
 
@@ -91,6 +90,18 @@ class Server:
             return True
         finally:
             fcntl.flock(self._lock, fcntl.LOCK_UN)
+
+    def release_if_stopped(self) -> bool:
+        """Gives up the claim on a child that needs no idle stop. Returns whether it has."""
+        rows = self._rows()
+        if rows and not (rows[0].kept or _is_asleep(rows[0])):
+            return False
+        self._release()
+        return True
+
+    def _release(self) -> None:
+        self.is_on_trial = False  # the next client deserves a new attempt
+        fcntl.flock(self._lock, fcntl.LOCK_UN)
 
     def _start(self) -> None:
         advice = f"see `otp logs {self.path}`"

@@ -11,17 +11,18 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
 
+from otp.alerts.process import check
 from otp.client.control.status import status
 from otp.client.control_connection import ControlConnection
 from otp.client.finding import find_run_dir
-from otp.core.requests import NodeInfo, WhyNotReady
+from otp.core.requests import NodeInfo, RestartChild, WhyNotReady
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, is_one_line, run_otp
 from tests.support.ports import free_ports
@@ -60,9 +61,9 @@ class Lab:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    def ask_node(self, request: object) -> Any:
+    def ask_node(self, request: object, to: str = "node") -> Any:
         with closing(ControlConnection.of(find_run_dir("lab"))) as control:
-            return control.ask(request)
+            return control.ask(request, to=to)
 
     def row(self, address: str) -> Any:
         return next(row for row in self.ask_node(NodeInfo()) if row.path == f"lab/{address}")
@@ -76,6 +77,20 @@ class Lab:
 
     def wait_for_log(self, text: str) -> None:
         eventually(lambda: text in self.otp("logs", "door"), within=SECONDS_MAX)
+
+    @contextmanager
+    def held_start(self) -> Iterator[None]:
+        """Starts the server by hand. It becomes ready only after the block."""
+        (self.folder / "hold").touch()
+        (self.folder / "starts").unlink(missing_ok=True)
+        with ThreadPoolExecutor() as threads:
+            start = threads.submit(self.ask_node, RestartChild("model"), "/")
+            try:
+                eventually((self.folder / "starts").exists, within=SECONDS_MAX)
+                yield
+            finally:
+                (self.folder / "hold").unlink()
+            start.result()
 
     def connect(self, port: int = 0) -> socket.socket:
         return socket.create_connection(("127.0.0.1", port or self.public), SECONDS_MAX)
@@ -164,7 +179,7 @@ def test_a_failed_start_closes_the_clients_and_is_logged(lab: Lab, kind: str) ->
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["program", "replicas", "supervisor"])
-def test_the_status_warns_of_a_failed_wake_until_the_next_start(lab: Lab, kind: str) -> None:
+def test_the_status_warns_of_a_failed_wake_until_a_start_succeeds(lab: Lab, kind: str) -> None:
     (lab.folder / "broken").touch()
     servers = {
         "program": lab.server(),
@@ -178,9 +193,46 @@ def test_the_status_warns_of_a_failed_wake_until_the_next_start(lab: Lab, kind: 
     assert lab.closes_clients()
     assert lab.warnings() == [("failed_wake", "lab/model")]
 
+    problems = check(find_run_dir("lab"))
+    assert len(problems) == 1
+
     (lab.folder / "broken").unlink()
-    lab.otp("start", "model")
+    with lab.held_start():
+        assert lab.warnings() == [("failed_wake", "lab/model")]
+        assert check(find_run_dir("lab")) == problems  # so the outage is one alert
     assert lab.warnings() == []
+
+    lab.otp("stop", "model")
+    with lab.held_start():
+        assert lab.warnings() == []
+
+
+@pytest.mark.long
+def test_a_wake_after_a_stop_by_force_has_not_failed(lab: Lab) -> None:
+    stubborn = ["sh", "-c", 'trap "" TERM; exec "$@"', "sh", *SERVER, str(lab.private)]
+    lab.run(lab.server(command=stubborn, shutdown="50ms"), lab.relay())
+    assert lab.ask()
+    lab.wait_for_sleep()
+
+    with lab.held_start():
+        assert lab.warnings() == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cause", ["kept", "broken"])
+def test_a_refused_client_starts_no_idle_timer(lab: Lab, cause: str) -> None:
+    lab.run(lab.server(), lab.relay("--idle", "1s"))
+    (lab.folder / "broken").touch()
+    if cause == "kept":
+        lab.otp("stop", "--keep", "model")
+    assert lab.closes_clients()
+    assert lab.closes_clients()
+
+    (lab.folder / "broken").unlink()
+    with lab.held_start():
+        time.sleep(1.5)  # noqa: TID251 - no event shows that a timer is not running
+
+    assert lab.row("model").status == "running"
 
 
 @pytest.mark.long
