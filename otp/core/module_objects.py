@@ -148,9 +148,20 @@ def _import_variable(id: str, path: str, places: list[Place], kind: str, why: st
 class ImportingBuiltins(dict[str, Any]):
     """Imports a variable at its first use: Python looks for a missing global among the builtins."""
 
+    __slots__ = ("__dict__", "_program")
+
     def __init__(self, program: Program) -> None:
         super().__init__(vars(builtins))  # the interpreter reads some of them directly
         self._program = program
+        self.__dict__ = vars(builtins)  # a script expects `__builtins__` to be the module
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """`exec` adds the builtins to its namespace, which a call may copy or return."""
+        return dict, (vars(builtins),)
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        super().__setitem__(name, value)
+        setattr(builtins, name, value)
 
     def __getitem__(self, name: str) -> Any:
         if name not in self._program.importable:

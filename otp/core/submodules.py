@@ -77,16 +77,16 @@ class _OnDemand:
 
     def __call__(self, attribute: str) -> Any:
         name = f"{self._package}.{attribute}"
-        below = [one for one in self.wanted.copy() if f"{one}.".startswith(f"{name}.")]
+        wanted = self.wanted.copy()
         try:
             if self._own is None:
                 raise AttributeError(f"module {self._package!r} has no attribute {attribute!r}")
             value = self._own(attribute)
         except AttributeError:
-            if not below:
+            if not any(f"{one}.".startswith(f"{name}.") for one in wanted):
                 raise
             value = script.imported(name)
 
-        for one in below:
+        for one in wanted:  # the import may have brought their packages too
             _offer(one)
         return value

@@ -552,6 +552,43 @@ def test_a_worker_imports_a_module_only_when_a_call_needs_it(tmp_path: Path) -> 
     assert "report.out" in notice
 
 
+SIBLINGS = """
+import app.first, app.parts.second
+same(lambda: app.first.ONE + app.parts.second.TWO)
+"""
+
+
+@pytest.mark.long
+def test_a_submodule_is_found_after_another_has_imported_its_package(tmp_path: Path) -> None:
+    (tmp_path / "app/parts").mkdir(parents=True)
+    (tmp_path / "app/first.py").write_text("import app.parts\nONE = 1")
+    (tmp_path / "app/parts/second.py").write_text("TWO = 2")
+
+    assert run_with_modules(SIBLINGS, tmp_path) == []
+
+
+BUILTINS = """
+from store import db
+
+def namespace():
+    rows = (db.execute(query) for query in ())
+    __builtins__.one = __builtins__.len([rows])
+    variables = {}
+    exec("__builtins__['two'] = 2; total = one + two", variables)
+    return variables
+
+with otp.Executor(1) as executor:
+    assert eval("abs(total)", executor.submit(namespace).result(30)) == 3
+"""
+
+
+@pytest.mark.long
+def test_a_function_that_may_import_a_variable_has_the_usual_builtins(tmp_path: Path) -> None:
+    (notice,) = run_with_modules(BUILTINS, tmp_path)
+
+    assert "store.db" in notice
+
+
 UNLOADABLE = """
 import otp
 
