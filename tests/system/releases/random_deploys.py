@@ -113,7 +113,7 @@ class Run:
             info = None if action == "nothing" else self._begin(action, folder, news)
             if accident == "kill the node":
                 self._kill_node({before, wanted} if may_pass else {before}, info, wanted)
-                has_passed = False
+                has_passed = self.current != before
             else:
                 has_passed = self._disturbed(info, accident, victim)
         if has_passed:
@@ -167,8 +167,9 @@ class Run:
         self._stop_callers()
         self.project.stop()
         self.killed = {caller.child for caller in self.callers}
-        self.history = []
-        if not self.in_place:  # otherwise `_start` restores the files, as an operator would
+        if self.in_place:  # `_start` restores the files, as an operator would
+            self.history = []  # only release folders are remembered
+        else:
             self.current = self._linked()
             assert self.current in ({wanted} if info and info.state == "done" else passed)
         self._start()
