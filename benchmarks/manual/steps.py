@@ -26,6 +26,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "peers:durable": "full",
     "durable:etcd": "either",
     "deploys:web": "either",
+    "on_demand": "full",
     "recovery:kills": "full",
     "recovery:cuts": "either",
     "recovery:sizes": "either",

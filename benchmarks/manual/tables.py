@@ -50,6 +50,12 @@ ROW_TABLES: Final[dict[str, tuple[Sequence[str], Sequence[tuple[str, str, str]]]
         ("restart:workers", r"with (\S+) siblings", "restart of one with {} siblings"),
         ("restart:workers", "numpy and pandas", "restart of one with numpy and pandas"),
     ]),
+    "on demand": (("Redis", "through `otp on-demand`", "directly"), [
+        ("on_demand", "first answer", "the first answer, with the server's start"),
+        ("on_demand", "round trip", "a `PING`"),
+        ("on_demand", "large replies", "replies of 1 MB"),
+        ("on_demand", "memory of the relay", "memory of the relay"),
+    ]),
     "ballots": (("five copies", "ballot", "NATS"), [
         ("elections:nats", "one in flight", "one ballot at a time"),
         ("elections:nats", r"(\d+) in flight", "ballots, with {} in flight"),
@@ -90,6 +96,7 @@ def tables(run: Run) -> dict[str, str]:
         "machine": _conditions(run),
         "restarts": recovery.recovery_table(times, recovery.RESTARTS, ours="otp"),
         "failovers": recovery.recovery_table(times, recovery.FAILOVERS, ours="ballot"),
+        "bare processes": _bare_processes(run),
         "singletons": _singletons(run),
         "deploys": _deploys(run),
         "targets": targets,
@@ -134,6 +141,18 @@ def _table(headings: Sequence[str], rows: Sequence[Row]) -> str:
         for row in rows
     ]
     return markdown([headings, *(row[: len(headings)] for row in cells)])
+
+
+def _bare_processes(run: Run) -> str:
+    cells = [("elapsed time", "bare system calls", "otp, as a multiple")]
+    for row in (
+        run.row("restart:workers", "kill, wait, fork", "restart a worker: kill, wait and fork"),
+        run.row("restart:programs", "^restart a program$", "restart a program: the same, and exec"),
+        run.row("spawn_many", r"(\S+) workers, as replicas", "start {} `replicas`: fork each"),
+    ):
+        assert row.floor is not None
+        cells.append((row.question, _quantity(row.floor, "ms"), f"{row.figure / row.floor:.2f}"))
+    return markdown(cells)
 
 
 def _singletons(run: Run) -> str:

@@ -130,6 +130,12 @@ start 200 workers, as replicas
 private memory of one of 200 workers
 restart a worker with 1,000 siblings; floor: one
 restart a worker with numpy and pandas; floor: a plain one
+restart a worker; floor: kill, wait, fork
+restart a program
+on-demand: first answer
+on-demand: round trip
+on-demand: large replies
+on-demand: memory of the relay (PSS)
 election: one in flight; floor: NATS
 election: 256 in flight; floor: NATS
 Executor: 500 tasks of 0.5 ms; floor: ProcessPoolExecutor
