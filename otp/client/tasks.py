@@ -30,7 +30,7 @@ from otp.core.system.requirements import check_can_connect
 from otp.core.transport import ProtocolError
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import PendingCall, disconnected
-from otp.worker.patches import new_poll
+from otp.worker.patches import has_loop_in_each_thread, new_poll
 
 CONNECT_SECONDS_MAX = 30.0
 """Timeout for connecting. The node replaces a mailroom that hangs for less time than this."""
@@ -400,6 +400,11 @@ class TaskClient:
             if self._control is not None:
                 self._control.close()
                 self._control = None
+
+        # A thread with a loop of gevent can corrupt the heap if it ends while Python exits.
+        thread = self._thread.thread if self._thread is not None else None
+        if thread and thread is not threading.current_thread() and has_loop_in_each_thread():
+            thread.join(CONNECT_SECONDS_MAX)  # nothing else blocks it
 
     def after_fork(self) -> None:
         """Closes the parent's connections in a forked child, which would keep them open."""

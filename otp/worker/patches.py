@@ -29,6 +29,11 @@ def is_green_thread() -> bool:
     return _is_patched("_thread") and sys.modules["greenlet"].getcurrent().parent is not None
 
 
+def has_loop_in_each_thread() -> bool:
+    """Whether threads are real, but wait with gevent, as after `patch_all(thread=False)`."""
+    return (_is_patched("select") or _is_patched("socket")) and not _is_patched("_thread")
+
+
 def unwatched_fork() -> int:
     """Forks. gevent's `os.fork` would also take over SIGCHLD, and so hide the child's exit."""
     if not _is_patched("os"):

@@ -129,6 +129,22 @@ def test_calls_streams_tasks_and_reports(tmp_path, options):
     assert run_patched(tmp_path, program, options) == "ChildExited"
 
 
+def test_no_real_thread_is_left_to_end_while_python_exits(tmp_path):
+    """Such a thread can abort the program. Here it is slow to end, as on a busy machine."""
+    program = """
+        import os, threading, time
+        from notes import tree
+        from otp.client.tasks import CallThread
+        CallThread.ended = lambda _: time.sleep(0.5)
+        with otp.start(tree) as node:
+            node.start_task(abs, -1).result(30)
+            os.kill(node.pid, 9)
+            node.wait()
+        print(*(thread.name for thread in threading.enumerate()))
+    """
+    assert run_patched(tmp_path, program, "thread=False") == "MainThread"
+
+
 def test_a_connection_follows_a_restart_of_the_node(tmp_path):
     program = """
         from notes import tree
