@@ -10,6 +10,8 @@ from importlib.util import find_spec
 
 import pytest
 
+from tests.system.help import assert_gone
+
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not find_spec("gevent"), reason="needs gevent: run `make test-libraries`"),
@@ -143,6 +145,15 @@ def test_no_real_thread_is_left_to_end_while_python_exits(tmp_path):
         print(*(thread.name for thread in threading.enumerate()))
     """
     assert run_patched(tmp_path, program, "thread=False") == "MainThread"
+
+
+def test_a_node_that_was_not_closed_prints_no_error_at_the_exit(tmp_path, capfd):
+    program = """
+        node = otp.start(otp.Supervisor("root"))
+        print(node.pid)
+    """
+    assert_gone([int(run_patched(tmp_path, program, "thread=False"))])
+    assert "Traceback" not in capfd.readouterr().err
 
 
 def test_a_connection_follows_a_restart_of_the_node(tmp_path):
