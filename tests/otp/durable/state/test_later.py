@@ -216,7 +216,8 @@ def test_actors_pools_and_servers_get_a_call_at_least_once(grow, folder, gate):
         one.arrived()
         node.kill("pool/0" if to == "pool" else to)
         one.arrived(2)
-    node.kill("accounts/0")
+    with node.expect(otp.ChildExited, "root/accounts/0", timeout=60):  # or it may save an answer
+        node.kill("accounts/0")
     for one in gates.values():
         one.open()
         one.arrived(3)
