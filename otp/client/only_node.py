@@ -17,7 +17,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.literal_tree import LiteralTree
 from otp.core.errors import OtpError
 from otp.core.marker import Marker
-from otp.core.requests import GetDeclared
+from otp.core.requests import GetDeclared, NodeInfo
 from otp.releases.folders import are_releases
 
 ROOT_SECONDS_MAX = 1.0
@@ -36,13 +36,15 @@ class OnlyNode(msgspec.Struct, frozen=True, kw_only=True):
     """A node with a tree file outside the project. `root` is empty if it is not known.
 
     `has_project_file`: that file is called `supervisors.yaml`. `is_other_release`: it is the
-    project's own file in another release folder.
+    project's own file in another release folder. `works_in_project`: the node's working directory
+    is the project's folder, as in a container whose tree is mounted elsewhere.
     """
 
     name: str
     root: str
     has_project_file: bool
     is_other_release: bool = False
+    works_in_project: bool = False
 
 
 def judge(node: OnlyNode, trees: Sequence[LiteralTree]) -> Verdict:
@@ -55,7 +57,7 @@ def _judge(node: OnlyNode, tree: LiteralTree) -> Verdict:
         return Verdict.USE
 
     # --name may have renamed the node of another release.
-    if not node.has_project_file or node.is_other_release:
+    if not node.has_project_file or node.is_other_release or node.works_in_project:
         return Verdict.USE_AND_SAY
     if _differ(tree.id, node.root) or _differ(tree.name, node.name):
         return Verdict.REFUSE
@@ -71,7 +73,7 @@ def verdict_for(run_dir: str, mark: Marker, file: str) -> Verdict:
     trees = literal_tree.read(file)
     theirs = literal_tree.read(mark.file)
 
-    root = _running_root(run_dir)
+    root, cwd = _root_and_cwd(run_dir)
     if not root and len(theirs) == 1:
         root = theirs[0].id
 
@@ -84,12 +86,16 @@ def verdict_for(run_dir: str, mark: Marker, file: str) -> Verdict:
         root=root,
         has_project_file=os.path.basename(mark.file) == os.path.basename(file),
         is_other_release=is_beside and is_alike,
+        works_in_project=cwd == os.path.realpath(os.path.dirname(file)),
     )
     return judge(node, trees)
 
 
-def _running_root(run_dir: str) -> str:
+def _root_and_cwd(run_dir: str) -> tuple[str, str]:
     """Asks the node, since its file may have variables or several trees, or may have changed."""
+    root = cwd = ""
     with suppress(OtpError, OSError), closing(ControlConnection.of(run_dir)) as control:
-        return str(control.ask(GetDeclared(), timeout=ROOT_SECONDS_MAX).tree.id)
-    return ""
+        root = control.ask(GetDeclared(), timeout=ROOT_SECONDS_MAX).tree.id
+        node, *_ = control.ask(NodeInfo(), timeout=ROOT_SECONDS_MAX)
+        cwd = os.readlink(f"/proc/{node.pid}/cwd")
+    return root, cwd

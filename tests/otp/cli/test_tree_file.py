@@ -72,6 +72,19 @@ def test_a_project_has_its_own_node_and_reloads_keep_only(
 
 
 @pytest.mark.long
+def test_a_project_reaches_its_node_whose_tree_is_mounted_elsewhere(
+    otp_main: Command, tmp_path: Path
+) -> None:
+    mounted = tree_in(tmp_path / "config", "report") / "supervisors.yaml"
+    mounted.write_text(mounted.read_text().replace("id: root", "id: reports"))
+    assert run_otp("run", "-d", str(mounted), cwd=tree_in(tmp_path / "app", "web")).returncode == 0
+    assert "reports/report" in rows(otp_main)
+
+    tree_in(tmp_path / "blog", "web")
+    is_one_line(otp_main("stop"), 1, "no node is running for")
+
+
+@pytest.mark.long
 def test_two_projects_run_side_by_side_and_sighup_reloads_one(
     otp_main: Command, tmp_path: Path
 ) -> None:
