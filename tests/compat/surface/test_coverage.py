@@ -16,7 +16,6 @@ EXCEPTIONS = {
     "otp schema": "the schema is compared field by field, in otp-trees.txt",
     "ballot demo": "it needs a second cluster of eight nodes",
     "ballot nodes remove": "it needs a node that stays down, but `ballot cluster` restarts them",
-    "ballot verify": NEW,
 }
 """The commands whose output is not recorded, with the reason. docs/stability.md lists them too."""
 
