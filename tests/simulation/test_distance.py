@@ -105,6 +105,7 @@ def test_each_hand_over_in_a_row_takes_one_epoch(distance: Distance, seconds: fl
     assert world.hosts == hosts
 
 
+@pytest.mark.long
 def test_a_move_to_other_nodes_takes_one_epoch_for_each_step() -> None:
     world = open_election(FAR._replace(round_trip=0.3))
     epoch = world.record.epoch

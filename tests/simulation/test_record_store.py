@@ -70,6 +70,7 @@ def has_voted(world: World) -> bool:
     return world.record.epoch > 2 and world.writer is not None and not world.waiting
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leader", CENTRES)
 def test_rivals_do_not_delay_a_take_over(leader: str) -> None:
     """The first in line is lost with its data centre, so the others compete."""

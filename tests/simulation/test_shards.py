@@ -55,7 +55,7 @@ QUICK = {
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(2, 40), marks=pytest.mark.long)], ids=["quick", "long"]
+    "seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.long)], ids=["quick", "long"]
 )
 @pytest.mark.parametrize("copies", [1, 3, 5, CHANGING])
 def test_every_guarantee_holds_for_shards(copies: int | str, seeds: range) -> None:

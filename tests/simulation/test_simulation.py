@@ -76,7 +76,7 @@ def test_every_guarantee_holds(seeds: Sequence[int], events: Sequence[str]) -> N
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(5), pytest.param(range(5, 50), marks=pytest.mark.long)], ids=["quick", "long"]
+    "seeds", [range(2), pytest.param(range(2, 50), marks=pytest.mark.long)], ids=["quick", "long"]
 )
 @pytest.mark.parametrize("copies", [1, 3, 5, CHANGING])
 def test_every_guarantee_holds_for_trimmed_logs(copies: int | str, seeds: range) -> None:

@@ -134,6 +134,7 @@ def test_a_refill_during_voting_moves_the_log_once(distance: Distance, loss: flo
     assert world.record.epoch == epoch
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("distance", LINKS, ids=str)
 def test_a_gap_during_voting_is_sent_once(distance: Distance) -> None:
     world = PlainWorld(distance)
@@ -147,6 +148,7 @@ def test_a_gap_during_voting_is_sent_once(distance: Distance) -> None:
     assert world.overhead < 1.2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("distance", [Distance(0.001), *LINKS], ids=str)
 def test_a_follower_whose_last_entry_was_never_committed_catches_up(distance: Distance) -> None:
     """It first asks for what follows that entry. Only the answer shows that it needs more."""
@@ -170,6 +172,7 @@ def test_a_follower_whose_last_entry_was_never_committed_catches_up(distance: Di
     assert world.overhead < 1.5  # the refused parts weigh most on the shortest log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("distance", LINKS, ids=str)
 def test_a_writer_whose_quorum_is_catching_up_goes_on(distance: Distance) -> None:
     world = PlainWorld(distance, copies=3)
@@ -184,6 +187,7 @@ def test_a_writer_whose_quorum_is_catching_up_goes_on(distance: Distance) -> Non
     assert world.writer is writer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("distance", LINKS, ids=str)
 def test_a_new_writer_fetches_the_log_once(distance: Distance) -> None:
     world = PlainWorld(distance, copies=3)
@@ -227,6 +231,7 @@ def test_a_link_that_becomes_slow_gets_no_second_large_part() -> None:
     assert world.overhead < 1.2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Join, Adopt])
 @pytest.mark.parametrize("number", [1, 3])
 def test_a_lost_message_of_a_refill_is_repeated_soon(kind: type, number: int) -> None:

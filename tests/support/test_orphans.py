@@ -70,6 +70,7 @@ def test_processes_of_other_sessions_are_not_ours(
     assert ours <= {started.pid}  # a direct child is found by ancestry
 
 
+@pytest.mark.long
 def test_a_process_that_is_gone_can_still_be_described(mark: str, others: set[int]) -> None:
     process = subprocess.Popen([sys.executable, "-c", WAITS], stdin=subprocess.PIPE)
     (left,) = new(mark, others)

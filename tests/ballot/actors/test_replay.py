@@ -56,6 +56,7 @@ def replaying_writer(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Host]:
     return world, world.writer
 
 
+@pytest.mark.long
 def test_no_step_of_a_cold_start_grows_with_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
     world, writer = replaying_writer(monkeypatch)
     assert writer.copy.busy and writer.copy.tick_seconds == 0
@@ -73,6 +74,7 @@ def test_no_step_of_a_cold_start_grows_with_the_log(monkeypatch: pytest.MonkeyPa
     assert writer.copy.ledger.election.version == BALLOTS + 2
 
 
+@pytest.mark.long
 def test_a_writer_can_hand_over_while_it_replays(monkeypatch: pytest.MonkeyPatch) -> None:
     world, writer = replaying_writer(monkeypatch)
     monkeypatch.setattr(World, "move", lambda *_: None)  # no manager moves the writer back

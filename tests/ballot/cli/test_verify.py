@@ -137,6 +137,7 @@ def test_one_signature_may_be_missing(tmp_path: Path, capsys: pytest.CaptureFixt
     assert "1 other community is not in the file.\n" in text
 
 
+@pytest.mark.long
 def test_an_export_says_who_has_withdrawn(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

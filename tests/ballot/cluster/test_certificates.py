@@ -26,6 +26,7 @@ def files(folder: Path, days: int, authority_days: int = 3650) -> otp.TlsFiles:
     return otp.TlsFiles(cert=cert, key=key, ca=ca)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("days", "authority_days"), [(40, 3650), (825, 40)])
 def test_the_earlier_end_counts(tmp_path: Path, days: int, authority_days: int) -> None:
     at = otp.certificate_expires_at(files(tmp_path, days, authority_days))

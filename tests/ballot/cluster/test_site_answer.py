@@ -60,6 +60,7 @@ def test_an_answer_that_breaks_off_is_no_answer():
         fetched("200 OK\r\ncontent-length: 9", b"half")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("authority", "host", "is_accepted"),
     [("own", "127.0.0.1", True), ("other", "127.0.0.1", False), ("own", "vote.example", False)],

@@ -58,6 +58,7 @@ def client(game: Game, reader: ClusterReader) -> Any:
         yield client
 
 
+@pytest.mark.long
 def test_a_choice_on_the_map_kills_this_node_once(client: Any, game: Game, kills: Kills) -> None:
     assert 'value="MI-A-1"' in client.get(game.path).text
     for _ in range(2):

@@ -22,6 +22,7 @@ def page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ResultPage:
     return ResultPage(definition=definition, result=result, status="closed")
 
 
+@pytest.mark.long
 def test_the_last_page_of_each_election_stays_and_old_ones_are_deleted(page: ResultPage) -> None:
     first = save_page(page, "first")
     os.utime(first, (0, 0))

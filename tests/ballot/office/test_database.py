@@ -132,6 +132,7 @@ def test_new_files_have_no_strict_tables(tmp_path):
     assert not [sql for (sql,) in rows if "strict" in sql]
 
 
+@pytest.mark.long
 def test_a_file_with_strict_tables_opens(tmp_path):
     if sqlite3.sqlite_version_info < (3, 37):
         pytest.skip("this SQLite knows no strict tables")
@@ -145,6 +146,7 @@ def test_a_file_with_strict_tables_opens(tmp_path):
     assert store.next_mail(START).member == 1
 
 
+@pytest.mark.long
 def test_a_file_of_a_later_version_is_refused(tmp_path):
     store = store_with(tmp_path)
     store._db.execute(f"pragma user_version = {FORMAT + 1}")

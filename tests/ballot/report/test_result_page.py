@@ -53,6 +53,7 @@ def jinja() -> None:
     pytest.importorskip("jinja2", reason="pages need Jinja2: pip install '.[web]'")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", results.ELECTIONS)
 def test_a_page_is_small_and_needs_no_other_file(name: str) -> None:
     html = render(page_of(name))

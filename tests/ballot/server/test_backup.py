@@ -162,6 +162,7 @@ def test_an_election_that_sleeps_goes_on_sleeping(server):
     assert read_mark(log_folder(new.node, FINAL)) == new.record(FINAL).asleep.hash
 
 
+@pytest.mark.long
 def test_paths_of_the_node_file_never_lead_into_the_old_folder(server):
     text = NODE_YAML.replace("memory_dir: ", f"memory_dir: {server.folder}/")
     server.config.write_text(text)

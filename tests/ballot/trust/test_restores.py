@@ -76,6 +76,7 @@ def test_a_recovery_takes_nothing_from_a_final_result():
     assert export_after(RECOVERY, is_final=True)["counts.json"]["restores"]["events"] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fields", [["events"], ["signature"], ["events", "signature"]])
 def test_the_note_of_another_count_is_refused(tmp_path, capsys, fields):
     files = export_after(RESTORE)

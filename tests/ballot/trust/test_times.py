@@ -72,6 +72,7 @@ async def test_nobody_waits_if_officers_close_the_vote_or_count_its_paper(in_hal
         assert await world.is_signed_by("MI")
 
 
+@pytest.mark.long
 @in_loop
 async def test_waiting_for_the_closing_time_does_not_count_as_absence():
     world = plain()
@@ -85,6 +86,7 @@ async def test_waiting_for_the_closing_time_does_not_count_as_absence():
             assert world.state.status == status
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["named", "secret"])
 @pytest.mark.parametrize("code", [ABSENT, VOTERS[0]])
 @in_loop

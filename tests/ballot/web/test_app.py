@@ -33,6 +33,7 @@ def client(tmp_path: Path) -> Iterator[TestClient[Any]]:
         yield client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "status", "text"),
     [

@@ -132,6 +132,7 @@ def closed(tmp_path_factory):
         yield board
 
 
+@pytest.mark.long
 def test_each_route_passes_the_check_and_only_signing_in_needs_no_officer(closed):
     app = site.pages(closed.office.reader, site.OFFICE_ROUTES, sites={}, office=closed.office)
     handlers = [(route.path, each) for route in app.routes for each in route.route_handlers]
@@ -140,6 +141,7 @@ def test_each_route_passes_the_check_and_only_signing_in_needs_no_officer(closed
     assert for_all == {"/office", "/office/restore"}
 
 
+@pytest.mark.long
 def test_a_new_route_cannot_forget_the_check(closed, monkeypatch):
     @post(["/office/new", f"{VOTE}/new"], status_code=200)
     async def careless() -> str:

@@ -92,6 +92,7 @@ def test_no_wrong_call_ends_the_actor(one, cls):
     assert shop.pid() == pid
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "settings", "text"),
     [
@@ -171,6 +172,7 @@ def test_an_idle_actor_gets_a_timeout(one, cls):
     assert eventually(lambda: node.get_state("shop")["log"]) == [{"type": "otp.Timeout"}]
 
 
+@pytest.mark.long
 @both
 def test_the_state_shows_what_earlier_casts_have_done(one, cls):
     node, shop = one(cls)

@@ -81,6 +81,7 @@ class AsyncRows(Rows):
 kinds = pytest.mark.parametrize("cls", [Rows, AsyncRows])
 
 
+@pytest.mark.long
 @kinds
 def test_items_keep_their_values_and_come_before_an_error(one, cls):
     _, actor = one(cls)

@@ -27,6 +27,7 @@ def test_a_pattern_ends_with_its_only_star(pattern, capsys, tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_a_renewal_keeps_the_pattern(tmp_path):
     assert main(["certs", str(tmp_path), "--node", "web", "--pattern", "web-*"]) == 0
     assert main(["certs", str(tmp_path), "--node", "web", "--renew"]) == 0

@@ -88,6 +88,7 @@ def complete_in_zsh(line: str, cwd: Path) -> set[str]:
     return {one.rstrip("/") for one in found} - {word}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "offered"),
     [

@@ -9,6 +9,7 @@ from otp.spec.loader import loads
 from tests.otp.programs import Command, is_one_line
 
 
+@pytest.mark.long
 def test_the_schema_is_json(otp_main: Command) -> None:
     done = otp_main("schema")
     assert json.loads(done.stdout)["$schema"].startswith("https://json-schema.org/draft/2020-12/")

@@ -115,6 +115,7 @@ def test_only_unplanned_restarts_are_counted(node: otp.Node, otp_main: Command) 
     assert started.report.restarts == 1
 
 
+@pytest.mark.long
 def test_rolling_restart(node: otp.Node, otp_main: Command) -> None:
     otp_main("stop", "pool/w3")
     before = pids(node)

@@ -120,6 +120,7 @@ def folder(otp_main: Command, logged: tuple[Path, str], monkeypatch: pytest.Monk
     return logged[0]
 
 
+@pytest.mark.long
 def test_lines_with_their_paths(folder: Path, otp_main: Command) -> None:
     def said(*arguments: str) -> str:
         done = otp_main("logs", *arguments)
@@ -141,6 +142,7 @@ def test_lines_with_their_paths(folder: Path, otp_main: Command) -> None:
     assert re.match(r"\d\d:\d\d:\d\d pool/talks \| \(exited", said("-t", "-n", "1", "pool"))
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can make a link of another user")
 def test_root_reads_a_folder_behind_a_link_of_another_user(
     folder: Path, otp_main: Command, tmp_path: Path
@@ -152,6 +154,7 @@ def test_root_reads_a_folder_behind_a_link_of_another_user(
     assert shown and otp_main("logs").stdout.startswith(shown)  # more lines can come meanwhile
 
 
+@pytest.mark.long
 def test_lines_of_the_last_minutes(folder: Path, otp_main: Command) -> None:
     shown = otp_main("logs", "pool", "--since", "10m").stdout
     assert shown == otp_main("logs", "pool").stdout != ""

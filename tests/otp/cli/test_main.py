@@ -75,6 +75,7 @@ def answer(otp_main: Command, *arguments: str) -> Any:
 # ---------------------------------------------------------------- a node in the foreground
 
 
+@pytest.mark.long
 def test_run_until_interrupted(start: Callable[..., Running], tmp_path: Path) -> None:
     running = start("supervisors.yaml")
     running.says("root/pool: started")

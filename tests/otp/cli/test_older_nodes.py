@@ -54,6 +54,7 @@ def node(on_shared_node, tmp_path, monkeypatch):
         yield node
 
 
+@pytest.mark.long
 def test_a_restart_is_a_stop_and_a_start(otp_main, node):
     assert otp_main("restart", "web").stdout.startswith("root/web: stopped\nroot/web: started, pid")
     assert otp_main("status").stdout == "all is well\n"
@@ -81,6 +82,7 @@ def test_a_reload_refuses_what_the_node_would_ignore(otp_main, node, project):
     is_one_line(otp_main("reload", "new.yaml"), 1, "the node would ignore socket: this node is")
 
 
+@pytest.mark.long
 def test_a_reload_refuses_fork_even_if_the_tree_does_not_show_the_version(otp_main, node, project):
     root = node.control.ask(requests.GetDeclared()).tree.id
     child = "{id: a, start: 'tests.otp.client.test_start_limit:job', fork: false}"

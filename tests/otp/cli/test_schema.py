@@ -83,10 +83,12 @@ def test_what_is_wrong_does_not_here_nor_there(text: str, validator: Any) -> Non
         loads(text, imports=False)
 
 
+@pytest.mark.long
 def test_the_tree_of_this_project_passes(validator: Any) -> None:
     assert problems(validator, (ROOT / "supervisors.yaml").read_text(encoding="utf-8")) == []
 
 
+@pytest.mark.long
 def test_every_key_of_a_tree_is_in_it(validator: Any) -> None:
     known = schema()
     of = {name: set(one.get("properties", ())) for name, one in known["$defs"].items()}

@@ -316,6 +316,7 @@ def test_a_transient_program_that_had_finished_may_finish_in_its_trial(site):
     assert (site.folder / "runs").read_text() == "old\nnew\n"
 
 
+@pytest.mark.long
 def test_a_significant_child_that_finishes_in_its_trial_stops_its_supervisor(site):
     def group(*how):
         children = [job(*how, restart="never", significant=True)]

@@ -169,6 +169,7 @@ def test_tasks_end_when_nobody_uses_the_connection_that_started_them(on_shared_n
     eventually(lambda: node.which_children("tasks") == [])
 
 
+@pytest.mark.long
 def test_threads_share_a_node(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     answers: list[tuple[int, int]] = []

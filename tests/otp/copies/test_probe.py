@@ -137,6 +137,7 @@ def test_a_wrong_page_count_is_damage(tmp_path, bit, fate):
     assert log.fate() == fate
 
 
+@pytest.mark.long
 def test_a_wrong_flag_of_the_free_list_is_damage(tmp_path):
     """The verifier accepts it, but every change would abort the process."""
     Log(tmp_path, count=3).flip([8 * (header + 44) + 2 for header in (0, PAGE)])

@@ -49,6 +49,7 @@ class TestSqlite(RecordStoreContract):
 # ---------------------------------------------------------------- the rules, as a state machine
 
 
+@pytest.mark.long
 @given(LIVES)
 def test_whatever_is_tried_an_epoch_has_one_owner_and_nothing_is_forgotten(
     moves: list[Move],

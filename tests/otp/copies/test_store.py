@@ -118,6 +118,7 @@ def test_a_copy_of_another_log_is_not_taken(copy: Store) -> None:
     reopen(copy.path).close()  # and is let go of
 
 
+@pytest.mark.long
 def test_the_map_grows_with_the_log(tmp_path: Path) -> None:
     small = Store(tmp_path / "small", key=KEY, map_bytes=1 << 18)
     try:
@@ -396,6 +397,7 @@ def test_deleted_files_are_written_again(tmp_path: Path, deleted: str) -> None:
     again.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [20, 21])  # LMDB has two first pages, and uses them in turn
 def test_a_copy_shrinks_and_goes_on_while_a_reader_has_the_old_file(copy: Store, count) -> None:
     entries = grow(copy, *([b"x"] for _ in range(count)))

@@ -35,6 +35,7 @@ def received(sock: FrameSocket) -> list[object]:
     return [codec.Decoder(object)(envelope.codec, envelope.body) for envelope in envelopes]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", SIZES)
 def test_large_and_small_messages_arrive_in_order(size: int) -> None:
     here, there = pair()

@@ -287,6 +287,7 @@ class Item(Base, {own}):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_local", [False, True])
 @pytest.mark.parametrize(
     ("base", "own"),

@@ -85,6 +85,7 @@ def test_a_value_is_shown_as_in_the_source(value: Any, expected: str) -> None:
     assert format_value(value) == expected
 
 
+@pytest.mark.long
 @given(st.one_of(st.text(), st.integers(), st.floats(), st.binary()))
 def test_any_value_is_shown_in_one_short_line(value: Any) -> None:
     assert len(format_value(value).splitlines()) == 1

@@ -43,6 +43,7 @@ def drain(channel: FrameSocket) -> list[bytes]:
 # ---------------------------------------------------------------- frames
 
 
+@pytest.mark.long
 @given(
     st.lists(st.binary(max_size=40), max_size=8),
     st.lists(st.integers(1, 30), max_size=12),

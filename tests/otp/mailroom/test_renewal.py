@@ -146,6 +146,7 @@ def refuses(cluster, folder):
     return False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "days", "text"),
     [("a", -1, "--renew`"), ("ca", -1, "--renew-authority`"), ("a", 91, "check the clock")],
@@ -169,6 +170,7 @@ def test_the_command_says_when_a_certificate_outlives_its_authority(tmp_path, ca
     assert not warns("--node", "c", "--renew", "--renew-authority")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["missing", "foreign", "bundle", "lasting"])
 def test_a_refused_renewal_changes_nothing(tmp_path, name):
     folder = aged(tmp_path / "own", DAY)

@@ -114,6 +114,7 @@ def test_a_call_waits_for_unread_messages_of_the_node():
     assert not room.router.route_short(frame, room.endpoints["client"], lambda _: ["an event"])
 
 
+@pytest.mark.long
 def test_each_odd_call_and_reply_has_the_same_effects_on_both_paths():
     for name in PIDS:
         for fields in ODD_FIELDS[7:]:

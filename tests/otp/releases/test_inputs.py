@@ -40,6 +40,7 @@ def test_documents_sources_and_local_changes_are_no_inputs(disk):
     assert changed(disk, code, old) == ["app/.env", "app/caf\\xe9", "app/web/docs/a"]
 
 
+@pytest.mark.long
 def test_a_restored_file_may_have_been_cached_unlike_a_database_or_dotenv(disk):
     disk.write("app/db", "app/.env", "app/mail.html")
     commit(disk / "app")
@@ -53,6 +54,7 @@ def test_a_restored_file_may_have_been_cached_unlike_a_database_or_dotenv(disk):
     assert changed(disk, code, old) == []
 
 
+@pytest.mark.long
 def test_worktrees_and_submodules_are_listed_without_a_monitor(disk, monkeypatch):
     commit(disk / "app")
     run_git(disk / "app", "worktree", "add", "--detach", "../tree")

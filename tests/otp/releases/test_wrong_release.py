@@ -87,6 +87,7 @@ def test_a_copied_editable_install_is_found_unless_the_release_comes_first(top, 
     assert bool(problem_of(top, f".venv/{PYTHON}")) == is_wrong
 
 
+@pytest.mark.long
 def test_the_old_environment_is_refused_if_a_local_package_has_other_sources(top):
     def install(release, source):
         info = site(top / release) / "shop-1.dist-info"

@@ -586,6 +586,7 @@ WRONG: list[tuple[Supervisor, str]] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("tree", "message"), WRONG, ids=[case[1][:40] for case in WRONG])
 def test_each_mistake_is_one_problem_with_its_path(tree: Supervisor, message: str) -> None:
     found = lines(tree)

@@ -40,6 +40,7 @@ def measured(code: str, size: int) -> tuple[int, int]:
     return found
 
 
+@pytest.mark.long
 def test_memory_is_counted() -> None:
     size, count = measured(HOLDER, 64 * MEGABYTE)
     assert 64 * MEGABYTE < size < 96 * MEGABYTE

@@ -54,6 +54,7 @@ def executor() -> Iterator[otp.Executor]:
         yield executor
 
 
+@pytest.mark.long
 def test_results_come_in_the_order_of_the_items(executor: otp.Executor) -> None:
     assert list(executor.map(square, range(100))) == [n * n for n in range(100)]
     assert executor.submit(int, "ff", base=16).result() == 255

@@ -32,6 +32,7 @@ def test_numpy_integers_as_keywords():
         assert [*executor.map(abs, [-1, -2, -3], chunksize=two, buffersize=one)] == [1, 2, 3]
 
 
+@pytest.mark.long
 def test_a_preloaded_module_is_imported_once_despite_a_crash(tmp_path, monkeypatch):
     (tmp_path / "heavy.py").write_text(COUNTS_IMPORTS)
     monkeypatch.syspath_prepend(tmp_path)

@@ -104,6 +104,7 @@ def test_calls_that_wait_for_a_failed_initializer_get_its_exception(
         assert list(executor.map(square, range(3))) == [0, 1, 4]
 
 
+@pytest.mark.long
 def test_an_initializer_that_kills_its_process_fails_the_call(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1, initializer=dies)]))
     with otp.Executor(node) as executor:

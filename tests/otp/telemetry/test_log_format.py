@@ -119,6 +119,7 @@ def test_a_block_of_lines_is_written_as_its_lines_would_be(text: str) -> None:
     assert [decode(line).line for line in written] == lines
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=4) | st.text(max_size=2).map(str.encode)))
 def test_bytes_that_are_not_utf8_are_shown(parts: list[bytes]) -> None:
     line = b"".join(parts)

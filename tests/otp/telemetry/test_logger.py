@@ -32,6 +32,7 @@ def test_bytes_are_split_into_lines(reads: list[bytes], lines: bytes, rest: byte
     assert splitter.end() == b""
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=40) | st.text("a\r\nä", max_size=40).map(str.encode)))
 def test_no_byte_is_lost_and_lines_are_limited(reads: list[bytes]) -> None:
     splitter = LineSplitter(7)

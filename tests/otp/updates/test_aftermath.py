@@ -131,6 +131,7 @@ def test_after_an_undo_a_group_has_started_in_order(strategy, broken):
     assert desk_by_age(node) == IN_ORDER
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("child", IN_ORDER[:2])
 def test_a_crash_during_an_undo_leaves_a_group_in_order(child):
     for events in itertools.count():

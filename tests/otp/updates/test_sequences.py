@@ -334,6 +334,7 @@ def linked_and_running(node, tmp_path):
     return [(tmp_path / "current").resolve().name, *(p.release.name for p in node.processes)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("expected", ["cancelled", "failed"])
 def test_the_link_agrees_with_the_processes_after_a_fault_at_any_step(
     in_folders, tmp_path, expected

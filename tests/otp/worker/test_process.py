@@ -239,6 +239,7 @@ def test_the_wait_for_a_call_ends_at_once_if_its_time_has_passed(world: World) -
     assert world.process.wait_for_call(began=1e9, until=0.0) is None
 
 
+@pytest.mark.long
 def test_a_full_write_buffer_is_written_before_the_handler_returns(world: World) -> None:
     got: list[bytes] = []
 

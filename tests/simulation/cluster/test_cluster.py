@@ -18,6 +18,7 @@ SEEDS = range(18)
 """About a quarter of them fail if a node releases a slot while its process runs."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_cluster_keeps_its_rules_through_random_faults(seed):
     assert run(seed).problem is None, "see `python -m tests.simulation.cluster --trace --seed`"

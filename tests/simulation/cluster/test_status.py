@@ -42,6 +42,7 @@ def test_the_judge_notices_a_missing_rule(monkeypatch, rule, fault, part, missed
     assert missed in problem_with(fault, part)
 
 
+@pytest.mark.long
 def test_the_judge_notices_a_warning_that_never_ends(monkeypatch):
     rule = KINDS["lease"]
     seen = []

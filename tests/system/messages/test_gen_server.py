@@ -92,6 +92,7 @@ def test_a_reply_that_cannot_be_pickled_can_be_refused(on_shared_node: Grow) -> 
             node.call("locks", "please")
 
 
+@pytest.mark.long
 def test_none_is_a_request_like_any_other(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.ChildSpec("echo", odd.Parrot)]))
     assert [node.call("echo", value) for value in (None, 0)] == [None, 0]

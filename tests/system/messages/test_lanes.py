@@ -55,6 +55,7 @@ def pair(request: pytest.FixtureRequest, otp_start: Start, tmp_path: Path, folde
 # ---------------------------------------------------------------- on one node
 
 
+@pytest.mark.long
 def test_calls_and_casts_keep_their_order_on_a_lane(node: otp.Node) -> None:
     assert node.call("laner", way.Open("counter")) == row(node, "root/counter").process
     assert [node.call("laner", way.By(n)) for n in (1, 2)] == ["11", "13"]
@@ -92,6 +93,7 @@ def test_a_lane_works_after_a_crash_of_the_mailroom(otp_start: Start) -> None:
     assert node.call("laner", way.By(1)) == "11"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("block", [True, False])
 def test_a_pending_call_fails_when_the_server_of_the_lane_exits(
     node: otp.Node, gate: Gate, block: bool
@@ -146,6 +148,7 @@ def test_closed_lanes_leave_no_open_files(node: otp.Node) -> None:
     assert node.call("counter", w.Add(0)) == 11
 
 
+@pytest.mark.long
 def test_a_program_can_open_a_lane(node: otp.Node) -> None:
     with node.lane("counter") as lane:
         assert lane.pid == row(node, "root/counter").process

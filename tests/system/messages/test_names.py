@@ -88,6 +88,7 @@ def test_several_processes_can_share_a_duplicate_key(node: otp.StartedNode) -> N
         node.call(otp.Via("events", "all"), w.Received())
 
 
+@pytest.mark.long
 def test_entries_survive_a_restart_of_the_mailroom(node: otp.StartedNode) -> None:
     node.call("one", w.Enter("rooms", "x"))
     node.call("one", w.Group("join", "g"))

@@ -194,6 +194,7 @@ def test_files_that_cannot_work_are_named_before_anything_starts(
         otp.start(otp.Supervisor("root"), name="a", tls=chosen)
 
 
+@pytest.mark.long
 def test_comments_are_skipped_and_half_a_file_is_called_incomplete(folder: Path) -> None:
     cert, key, ca = ((folder / name).read_bytes() for name in ("a.pem", "a.key", "ca.pem"))
     for encoding in ("utf-8", "utf-8-sig", "latin-1"):

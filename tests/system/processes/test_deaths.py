@@ -214,6 +214,7 @@ def test_functions_end_as_they_end(on_shared_node: Grow) -> None:
         node.terminate_child("pool", name)
 
 
+@pytest.mark.long
 def test_a_function_is_asked_to_stop_by_a_signal(
     on_shared_node: Grow, tmp_path: Path, gate: Gate
 ) -> None:

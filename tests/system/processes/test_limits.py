@@ -50,6 +50,7 @@ def look(on_shared_node: Grow, folder: Path, **options: Any) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.long
 def test_each_task_has_the_limits_of_its_supervisor(on_shared_node: Grow) -> None:
     def own_limits() -> tuple[int, str, tuple[int, int]]:
         score = Path("/proc/self/oom_score_adj").read_text()
@@ -60,6 +61,7 @@ def test_each_task_has_the_limits_of_its_supervisor(on_shared_node: Grow) -> Non
     assert node.start_task(own_limits).result() == (19, "1000\n", (2**32, 2**32))
 
 
+@pytest.mark.long
 def test_a_program_finds_what_its_spec_says(on_shared_node: Grow, tmp_path: Path) -> None:
     (tmp_path / "env").write_text("A=file\nB=file\n")
     (tmp_path / "input").write_text("what it reads")

@@ -178,6 +178,7 @@ time.sleep(3600)
 """
 
 
+@pytest.mark.long
 def test_what_a_running_program_leaves_behind_is_reaped(
     on_shared_node: Grow, tmp_path: Path
 ) -> None:

@@ -80,6 +80,7 @@ def test_members_read_when_officers_decide(majority, end):
     assert conditions(tied(majority1=majority).sealed)[-1].endswith(end)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "signed", "right"), [(5, ("no", "yes"), CARRIED), (20, ("yes",), NO_QUORUM)]
 )

@@ -119,6 +119,7 @@ def test_one_of_many_without_a_score_is_the_other_finalist() -> None:
 CARDS = st.lists(st.integers(0, 5), min_size=5, max_size=5)
 
 
+@pytest.mark.long
 @given(st.lists(CARDS, min_size=1, max_size=7))
 def test_the_protocol_only_matters_if_three_are_tied(cards: list[list[int]]) -> None:
     ballots = [(1, dict(zip("abcde", card, strict=True))) for card in cards]

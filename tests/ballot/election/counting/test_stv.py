@@ -129,6 +129,7 @@ DEFINITIONS = st.builds(
 )
 
 
+@pytest.mark.long
 @given(DEFINITIONS, st.lists(st.tuples(RANKED, st.integers(1, 9)), max_size=12))
 def test_every_round_equals_the_naive_one(
     what: Definition, ballots: list[tuple[Choice, int]]

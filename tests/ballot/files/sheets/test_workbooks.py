@@ -94,6 +94,7 @@ def write_ods(file, **sheets):
         )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("write", "name"), [(write_xlsx, "votes.xlsx"), (write_ods, "votes.ods")])
 def test_the_sheet_with_ballots_is_counted(tmp_path, write, name):
     write(tmp_path / name, Notes=NOTES, Paper=VOTES)

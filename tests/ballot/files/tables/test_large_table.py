@@ -38,6 +38,7 @@ def read(tmp_path, name, *rows, **options):
     return load_election(file, **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["irv", "stv-scottish-wigm", "schulze", "plurality"])
 def test_equal_lines_and_counts_have_the_same_result(tmp_path, method):
     small = read(

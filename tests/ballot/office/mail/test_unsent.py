@@ -118,6 +118,7 @@ def test_a_damaged_mail_hides_no_other(tmp_path):
     assert store.unsent_invitations(KEY, members).states == {2: "waiting"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queued", [0, 2, 4])
 def test_the_minutes_keep_the_numbers_when_the_members_are_deleted(tmp_path, queued):
     members = [*map(member, (1, 2, 3)), member(4, email="")]
@@ -131,6 +132,7 @@ def test_the_minutes_keep_the_numbers_when_the_members_are_deleted(tmp_path, que
     assert for_minutes(store, store.archived_vote(KEY)) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [181, 400])
 @pytest.mark.parametrize("used", [0, 180])
 def test_the_warning_agrees_with_the_estimate(tmp_path, monkeypatch, count, used):
@@ -143,6 +145,7 @@ def test_the_warning_agrees_with_the_estimate(tmp_path, monkeypatch, count, used
     assert would_be_late(store, SERVER, "invitation", 100, 60_000, START) == bool(used)
 
 
+@pytest.mark.long
 def test_only_mails_that_leave_earlier_make_invitations_late(tmp_path):
     members = [*map(member, range(1, 361))]
     store = store_with(tmp_path)

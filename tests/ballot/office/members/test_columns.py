@@ -49,6 +49,7 @@ def test_nothing_is_taken_from_another_persons_columns(text):
     assert [(member.name, member.email) for member in members(text)] == [("Ann Lee", "")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

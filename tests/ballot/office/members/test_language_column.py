@@ -29,6 +29,7 @@ def read(text):
     return read_list(text.encode(), "list.csv", [])
 
 
+@pytest.mark.long
 def test_a_list_names_the_language_of_each_member():
     found = read("name,language,proxy\nAnn,PL,\nBo,Deutsch,Ann\nCy,,\nDi,en-GB,\n")
     assert [each.language for each in found.members] == ["pl", "de", "", "en"]

@@ -106,6 +106,7 @@ def test_an_election_that_was_read_is_never_asked_while_it_sleeps(nodes):
         nodes.start_site()
 
 
+@pytest.mark.long
 def test_unknown_sleepers_are_read_once_and_a_few_at_a_time(nodes):
     for number in range(5 * WAKES_PER_SECOND):
         nodes.change(f"lake/{number}", ASLEEP)
@@ -145,6 +146,7 @@ def test_a_record_cannot_hide_an_open_election_as_asleep(nodes):
     assert nodes.woken == {KEY: 5}
 
 
+@pytest.mark.long
 def test_what_another_community_says_stands_only_until_the_own_copy_answers(nodes):
     nodes.change(KEY, ASLEEP)
     nodes.dead = {OWN}

@@ -38,6 +38,7 @@ def has_ended(process):
         return True
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "nice"), [("results", 10), ("files", 15)])
 def test_a_job_has_limits_and_the_language_of_its_request(kind, nice):
     def look():

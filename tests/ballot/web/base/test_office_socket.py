@@ -107,6 +107,7 @@ async def refuse(scope, receive, send):
     await send({"type": "http.response.body", "body": b""})
 
 
+@pytest.mark.long
 def test_large_files_travel_in_pieces_so_that_ballots_do_not_wait():
     browser = ask(echo, Browser(LARGE))
     assert (browser.start["status"], browser.start["headers"]) == (201, [(b"x", b"y")])

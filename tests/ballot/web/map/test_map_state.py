@@ -133,6 +133,7 @@ def test_the_heading_counts_only_what_three_shown_copies_have() -> None:
     assert "43 ballots, each" in render_map(replace(seen, nodes=(*copies, *others)))
 
 
+@pytest.mark.long
 def test_the_map_is_in_the_language_of_the_reader() -> None:
     pytest.importorskip("litestar")
     from tests.ballot.web.voting.test_languages import MadeUp, outside

@@ -93,6 +93,7 @@ def test_lines_that_stay_apart_are_named_before_sealing_if_a_rule_counts_members
     assert "Jo Lee" not in page.before_sealing()
 
 
+@pytest.mark.long
 def test_a_list_with_member_numbers_is_saved_also_if_a_program_does_not_answer(page):
     text = "member number,name,share\n1,Hans,10\n2,Hans,20\n"
     assert "the same owner?" in page.send(text=text)
@@ -101,6 +102,7 @@ def test_a_list_with_member_numbers_is_saved_also_if_a_program_does_not_answer(p
     assert page.members() == [("Hans", 30_000, None)]
 
 
+@pytest.mark.long
 def test_an_owner_with_several_lines_is_one_for_the_limit_of_a_proxy(page):
     page.paper(shares="1", proxies="1")
     page.send(text="name;share;proxy\nHans;1,5;Ann\nHans;2;Ann\nAnn;4;\nTotal;7,5;\n", decimal=",")
@@ -123,6 +125,7 @@ def test_lines_that_cannot_be_one_owner_are_refused(page, lines, problem):
     assert page.members() == []
 
 
+@pytest.mark.long
 def test_without_shares_equal_lines_are_refused(page):
     page.paper()
     assert "This is the same member as on line 2." in page.send(text="name\nHans\nHans\n")

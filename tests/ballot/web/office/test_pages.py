@@ -168,6 +168,7 @@ def test_odd_lines_are_not_added_to_a_sealed_list(site, text, problem):
         asyncio.run(members_page._change(site[1].store, changes, sample_vote(), form))
 
 
+@pytest.mark.long
 def test_lines_that_are_refused_can_be_corrected(site, monkeypatch):
     client, office = site
     path, text = f"/office/{KEY}/members", "name,email\n<Zoe>,zoe at lake\n<Yan>,yan@lake.example"

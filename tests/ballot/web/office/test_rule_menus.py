@@ -124,6 +124,7 @@ def meaning(name, formula, shares):
     return [*map(majorities.majority, rules.majorities)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "shares"), [*product(["majority", "quorum"], ["", "1"])])
 def test_menus_mean_the_same_as_the_formula_that_they_show(name, shares):
     shown = {text: menus for text in CLAUSES if (menus := menus_of(name, text))}

@@ -97,6 +97,7 @@ def test_open_elections_come_first_and_results_have_their_winners(
     assert site.counted == ["e/newest", "b/final"]  # once, whoever looks at the list
 
 
+@pytest.mark.long
 def test_a_long_list_continues_after_its_last_election(site: Site, client: Any) -> None:
     site.elections = [known(f"lake/{i:03}", "open") for i in range(ELECTIONS_ON_PAGE + 2)]
     page = client.get("/").text
@@ -105,6 +106,7 @@ def test_a_long_list_continues_after_its_last_election(site: Site, client: Any) 
     assert keys(client.get(more).text) == ["lake/100", "lake/101"]
 
 
+@pytest.mark.long
 def test_a_list_counts_few_elections_at_once_and_new_ones_before_those_that_failed(
     site: Site,
 ) -> None:

@@ -113,6 +113,7 @@ def test_no_site_makes_a_key_before_all_communities_have_shown_theirs(cluster):
     hold(cluster)
 
 
+@pytest.mark.long
 def test_a_key_that_cannot_be_used_is_named_once(cluster, capsys):
     """TX and CA sign bytes that are no keys."""
     vote, line = cluster.vote, f"envelopes: {KEY}: {{}} has sent a key that cannot be used\n"
@@ -126,6 +127,7 @@ def test_a_key_that_cannot_be_used_is_named_once(cluster, capsys):
     assert waits_for_key(vote.state.opening) == "MI"
 
 
+@pytest.mark.long
 def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
     cluster.run()
     assert cluster.asked
@@ -206,6 +208,7 @@ def test_a_file_that_cannot_be_written_gives_one_line(cluster, capsys):
     assert line.startswith(f"envelopes: MI: {file.file}: ")
 
 
+@pytest.mark.long
 def test_nothing_is_opened_if_the_site_cannot_note_it(cluster):
     hold(cluster)
     file = keys_file(cluster.folder, "CA")
@@ -223,6 +226,7 @@ def opened(cluster, step, name):
     return asyncio.run(audited_log.with_log(copy, open_job.open_envelopes, step, file))
 
 
+@pytest.mark.long
 def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
     """Two lists that differ by one ballot would show this ballot."""
     hold(cluster, CODES[:6])
@@ -277,6 +281,7 @@ def test_a_copy_that_is_behind_opens_nothing(cluster):
     assert opened(cluster, "inner", "NY").report.envelopes == 5
 
 
+@pytest.mark.long
 def test_an_exception_while_deleting_old_keys_stops_no_other_work(cluster, monkeypatch, capsys):
     monkeypatch.setattr(Opener, "_is_over", lambda *_: 1 / 0)
     cluster.run(until=lambda: all(map(cluster.kept, NAMES)))

@@ -101,6 +101,7 @@ IDS = {
 FORM = {"code": [CODE], "q1": ["yes"], "q2": ["no"], **IDS}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status", ["sealed", "closed", "voided"])
 def test_members_vote_on_the_questions_that_are_open(status: Status) -> None:
     """One question may close before another, or be void."""

@@ -168,6 +168,7 @@ def test_stdin_of_a_watcher_does_not_end(command: str, ends: str) -> None:
             os.killpg(process.pid, signal.SIGKILL)  # as otp does with what a program leaves
 
 
+@pytest.mark.long
 @given(st.lists(st.text(st.characters(exclude_categories=["Cs"]))), st.text(max_size=20))
 def test_any_line_makes_a_tree_that_passes(lines: list[str], command: str) -> None:
     command = command.encode("utf-8", "ignore").decode()
