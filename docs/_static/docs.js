@@ -24,7 +24,7 @@ document.addEventListener("DOMContentLoaded", () => {
     table.classList.add("rows");
     for (const cell of table.querySelectorAll("tbody td")) {
       const head = heads[cell.cellIndex];
-      if (head && cell.cellIndex === 1 && cell.textContent) cell.dataset.head = head.endsWith("?") ? `${head} ` : `${head}: `;
+      if (head && cell.cellIndex > 0 && cell.textContent) cell.dataset.head = head.endsWith("?") ? `${head} ` : `${head}: `;
     }
   }
 });
