@@ -80,8 +80,10 @@ def _without_votes(reading: Reading, rows: dict[int, list[str]]) -> list[int]:
 
 def _is_poll(reading: Reading, rows: dict[int, list[str]]) -> bool:
     """Returns whether cells such as `4 4 2` are options to choose from, and not whole ballots."""
-    cells = [row[j] for row in rows.values() for j in reading.columns if j < len(row) and row[j]]
-    votes = Counter(filter(_is_number_list, cells))
+    cells = Counter(
+        row[j] for row in rows.values() for j in reading.columns if j < len(row) and row[j]
+    )
+    votes = Counter({cell: count for cell, count in cells.items() if _is_number_list(cell)})
     if len(votes) > _OPTIONS_MAX or len(votes) == votes.total():
         return False
 
