@@ -359,6 +359,7 @@ class Cluster:
                     f"{kept} has copies on {len(before)} nodes, including {missing[0]}; start it "
                     f"with --nodes {len(before)}"
                 )
+            make_folder(self._ram, parents_mode=0o777)  # private, or the next start refuses it
             self.data_dir = self._lock_kept(self._ram / self.id)
             write_file(kept / ID, self.id, mode=PUBLIC)
             try:

@@ -20,6 +20,7 @@ from ballot.cluster.node import ClusterError
 from ballot.cluster.topology import embedded_members
 from tests.support.errors import raises
 from tests.support.ports import ports_in_a_row
+from tests.support.process_settings import umask
 
 
 def make_link(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -177,11 +178,20 @@ def test_copies_are_on_the_disk_after_a_stop_and_in_ram_after_a_kill(
         assert copy.exists()
 
 
+def test_a_kept_cluster_starts_again_with_the_umask_of_ubuntu(kept: Callable[..., Cluster]) -> None:
+    with umask(0o002):
+        with kept() as first:
+            pass
+        with kept() as second:
+            assert second.id == first.id
+
+
 def test_a_folder_that_cannot_be_kept_is_refused(
     kept: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     home = tmp_path / "home"
-    (home / "s").mkdir(parents=True)
+    home.mkdir(mode=0o755)
+    (home / "s").mkdir()
     with raises(ClusterError, "home", "other files"):
         kept(kept_dir=home).__enter__()
     assert (home / "s").exists()
