@@ -19,6 +19,7 @@ from tests.conformance.judge import judge, side_by_side
 from tests.conformance.real import Processes
 from tests.conformance.scenario import Scenario, load
 from tests.conformance.virtual import Virtual
+from tests.support.process_settings import open_files
 
 OURS = list(load([Path(__file__).parent / "scenarios"]))
 RECORDINGS = Path(__file__).parent / "erlang"
@@ -42,9 +43,14 @@ FIRST: dict[str, Any] = {
 }
 
 
+def new_world() -> Processes:
+    with open_files():  # a spawner raises the limit of its process
+        return Processes()
+
+
 @pytest.fixture(scope="module")
 def world() -> Iterator[Processes]:
-    with Processes() as made:
+    with new_world() as made:
         yield made
 
 
@@ -119,7 +125,7 @@ def test_scenarios_that_kill_a_supervisor_are_left_out_and_counted(
 
 @pytest.mark.long
 def test_a_world_that_loses_its_zygote_says_so() -> None:
-    with Processes() as doomed:
+    with new_world() as doomed:
         os.kill(doomed.zygote_pid, signal.SIGKILL)
         verdict, broken = judge(msgspec.convert(FIRST, Scenario), doomed)
     assert broken and "the zygote exited" in verdict.failure

@@ -46,7 +46,7 @@ class SavedServer:
 
     @classmethod
     def new(cls, folder: Path) -> SavedServer:
-        folder.mkdir()
+        folder.mkdir(mode=0o700)
         (folder / "node.yaml").write_text(NODE_YAML)
         for name in SMALL_FILES:
             (folder / name).write_text(f"content of {name}")

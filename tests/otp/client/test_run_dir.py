@@ -393,7 +393,8 @@ def contents(folder: Path) -> set[str]:
 
 def test_a_run_dir_with_other_files_is_refused_and_keeps_them(home: Path) -> None:
     app = home.parent / "app"
-    (app / "logs").mkdir(parents=True)
+    app.mkdir(mode=0o755)
+    (app / "logs").mkdir()
     (app / "logs" / "web.log").touch()
     bind(app / "mailroom.sock")
     before = contents(app)

@@ -38,6 +38,7 @@ class Recorder:
 @pytest.fixture
 def spawner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Spawner]:
     monkeypatch.setattr(spawners, "protect_from_oom", lambda: 0)  # not for this process
+    monkeypatch.setattr(spawners, "raise_open_files", lambda: 1024)
     reactor = Reactor()
     yield Spawner(
         reactor,

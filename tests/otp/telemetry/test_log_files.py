@@ -221,17 +221,18 @@ def write_text(files: LogFiles, *texts: str, at: float = 1.0) -> None:
 
 def test_text_files_are_readable_for_people_and_for_otp(tmp_path: Path) -> None:
     files = LogFiles(str(tmp_path), max_bytes=300, files=5, format="text")
+    begin = 1_800_000_000  # the middle of January 2027, in every time zone
     for number in range(8):
-        write_text(files, f"line {number}", '{"level": "info"}', at=100 + number + 0.25)
+        write_text(files, f"line {number}", '{"level": "info"}', at=begin + number + 0.25)
     first, second, *_ = (tmp_path / "root@web.log").read_text().splitlines()
     assert first == "# output of root/web"
-    assert re.fullmatch(r"1970-01-0\dT\d\d:\d\d:\d\d\.250[+-]\d{4} stderr \S.*", second)
+    assert re.fullmatch(r"2027-01-1\dT\d\d:\d\d:\d\d\.250[+-]\d{4} stderr \S.*", second)
     assert len(list(tmp_path.iterdir())) > 1  # rotated
     assert find_logs(str(tmp_path)) == {"root/web": "root@web.log"}
     lines = last_lines(str(tmp_path), ["root@web.log"], 99)
     assert [line.line for line in lines[::2]] == [f"line {number}" for number in range(8)]
-    assert lines[-1] == LogLine(107.25, "", "root/web", "stderr", '{"level": "info"}')
-    late = last_lines(str(tmp_path), ["root@web.log"], 99, since=106.0)
+    assert lines[-1] == LogLine(begin + 7.25, "", "root/web", "stderr", '{"level": "info"}')
+    late = last_lines(str(tmp_path), ["root@web.log"], 99, since=begin + 6)
     assert [line.line for line in late[::2]] == ["line 6", "line 7"]
     remove_logs(str(tmp_path))
     assert not tmp_path.exists()

@@ -13,6 +13,7 @@ pytest.importorskip("litestar")
 from ballot.web.base import server, streams
 from tests.ballot.samples import definition
 from tests.ballot.web.sites import SECONDS_MAX, StillReader, get, known, running
+from tests.support.process_settings import open_files
 
 VOTE = "/vote/lake/board"
 
@@ -23,7 +24,8 @@ def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
     for name in ("REQUEST_SECONDS_MAX", "STALLED_SECONDS"):  # no connection ends because of time
         monkeypatch.setattr(server, name, 10 * SECONDS_MAX)
     election = known("lake/board", definition("motion", roll="codes"), "open")
-    with running(StillReader([election])) as port:
+    # Both ends of each connection are in this process.
+    with open_files(3 * server.CONNECTIONS_MAX), running(StillReader([election])) as port:
         yield port
 
 
