@@ -4,10 +4,16 @@
 # An ordinary user gets a shallow clone of the last commit with nothing beside it, /tmp in RAM,
 # 64 MB of /dev/shm, and neither a browser nor etcd. The script needs root to arrange that. It exits
 # with 77 where it cannot run, and says why.
+#
+# The user has a soft limit of 1,024 open files. UMASK, ZONE and LOCALE choose the other settings.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 SECONDS_MAX=3600
+OPEN_FILES=1024
+UMASK=${UMASK:-002}
+ZONE=${ZONE:-America/Los_Angeles}
+LOCALE=${LOCALE:-C.UTF-8}
 
 skip() {
     echo "skipped: $*" >&2
@@ -17,6 +23,8 @@ skip() {
 # The mounts, the user and all processes exist only in these namespaces.
 if [ -z "${PORTABLE_FOLDER:-}" ]; then
     [ "$(id -u)" = 0 ] || skip 'only root can mount folders and become another user'
+    # An unknown zone would silently mean UTC.
+    [ -f "/usr/share/zoneinfo/$ZONE" ] || skip "there is no time zone $ZONE: check ZONE, or install tzdata"
     namespaces=(unshare --mount --pid --mount-proc --fork --kill-child)
     "${namespaces[@]}" true || skip 'this machine does not permit mounts'
     folder=$(mktemp -d -p /var/tmp)
@@ -27,7 +35,7 @@ if [ -z "${PORTABLE_FOLDER:-}" ]; then
 fi
 
 mkdir -m 1777 "$PORTABLE_FOLDER/disk"
-git clone --quiet --depth 1 "file://$PWD" "$PORTABLE_FOLDER/disk/home/ballot"
+(umask "$UMASK" && git clone --quiet --depth 1 "file://$PWD" "$PORTABLE_FOLDER/disk/home/ballot")
 cd "$PORTABLE_FOLDER"
 home=/var/tmp/home
 
@@ -53,12 +61,26 @@ for folder in /bin /usr/bin; do
 done
 rm -f $programs/{chrom*,google-chrome*,firefox*,etcd*}
 
+settings=(TZ="$ZONE" LANG="$LOCALE" LC_ALL="$LOCALE")
+# Few machines have compiled the locale, so the user gets a private one.
+if [[ $LOCALE == *_* ]]; then
+    mount -t tmpfs -o mode=755 tmpfs /usr/lib/locale
+    (umask 022 && localedef --inputfile C --charmap UTF-8 /usr/lib/locale/C.utf8 \
+        && localedef --inputfile "${LOCALE%.*}" --charmap "${LOCALE#*.}" "/usr/lib/locale/$LOCALE") \
+        || skip "cannot compile the locale $LOCALE: write it like de_DE.UTF-8, and install locales"
+    settings+=(LANGUAGE="${LOCALE%.*}")
+fi
+
 # Of root's environment, the user gets only what pip needs to find packages.
 readarray -d '' for_pip < <(env -0 | grep -ziE '^(PIP_\w+|SSL_CERT_\w+|(https?|no)_proxy)=')
 as_user() {
     setpriv --reuid $id --regid $id --clear-groups \
-        env -i HOME=$home USER=stranger PATH=$programs LANG=C.UTF-8 "${for_pip[@]}" "$@"
+        env -i HOME=$home USER=stranger PATH=$programs "${settings[@]}" "${for_pip[@]}" "$@"
 }
+
+umask "$UMASK"
+ulimit -Sn $OPEN_FILES
+echo "umask $UMASK, $OPEN_FILES open files, ${settings[*]}"
 
 cd $home/ballot
 python=$(as_user "${PYTHON:-python3}" -c \
