@@ -82,7 +82,8 @@ OTP: Final[Tables] = {
         "OTP_PID": "For a [`stop_command`](fields.md#stop-a-program-with-a-command): the pid of "
         "the program to stop.",
         "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
-        "messages such as `READY=1`, as under systemd.",
+        "messages such as `READY=1`, as under systemd. If the node cannot create its file, as on a "
+        "read-only disk, it is an abstract address, which begins with `@`.",
         "LISTEN_FDS LISTEN_PID": "For programs with a `socket` and no `{socket}` in their "
         "`command`: `1` and the program's pid, as in systemd's socket activation. The socket is "
         "file descriptor 3.",

@@ -161,7 +161,7 @@ class ControlServer:
             self._reactor.forget(self._listener)
             self._listener.close()
         if self._path:
-            with contextlib.suppress(FileNotFoundError):
+            with contextlib.suppress(OSError):  # its disk may be read-only by now
                 remove_file(self._path)
 
     def _flush(self, client: ControlClient) -> None:

@@ -85,7 +85,7 @@ class ResultsFile:
         return results
 
     def remove(self) -> None:
-        with contextlib.suppress(FileNotFoundError):
+        with contextlib.suppress(OSError):  # its disk may be read-only by now
             remove_file(self.path)
 
 

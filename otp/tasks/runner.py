@@ -408,7 +408,7 @@ class Claims:
 
     def remove(self) -> None:
         """Removes the path. Those who have opened the pipe can still use it."""
-        with suppress(FileNotFoundError):
+        with suppress(OSError):  # its disk may be read-only by now
             remove_file(self.path)
 
     def close(self) -> None:

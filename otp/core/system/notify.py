@@ -113,7 +113,7 @@ class NotifySocket:
         self._reactor.forget(self._socket)
         self._socket.close()
         if not self.path.startswith("@"):
-            with contextlib.suppress(FileNotFoundError):
+            with contextlib.suppress(OSError):  # its disk may be read-only by now
                 remove_file(self.path)
 
 

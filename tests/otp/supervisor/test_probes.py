@@ -333,3 +333,25 @@ def test_progress_extends_a_liveness_probe_only_while_it_is_queued(
     now = 14.0
     monitor.received(WorkerProgressed(probe_begun))
     assert [timer.at for timer in timers if timer.callback] == [deadline]
+
+
+def test_a_line_that_arrives_after_the_exit_is_ignored(reactor):
+    watch, spawner = watched(reactor, WireProbe("log", target="Listening"))
+    watch.stop()
+
+    watch.line_matched()
+
+    assert spawner.ready == 0
+
+
+def test_a_notify_socket_that_cannot_be_created_gets_another_address(reactor, tmp_path):
+    monitor = FakeMonitor(reactor, [])
+    monitor.notify_path = str(tmp_path / "missing" / "notify-1")
+    heard = []
+    probe = NotifyProbe(monitor, WireProbe("notify"), heard.append)
+
+    notify_ready(monitor.notify_path)
+    until(reactor, lambda: heard)
+    probe.stop()
+
+    assert heard == [""]
