@@ -33,6 +33,8 @@ class CopyProblem(Message, frozen=True, tag="otp.CopyTrouble"):
 
     shard: int
     problem: str
+    position: int | None = None
+    """The end of the copy's log when it stopped. None if it has not started."""
 
 
 class CopyStats(msgspec.Struct, frozen=True):
@@ -76,6 +78,8 @@ class CopyStats(msgspec.Struct, frozen=True):
     """The nodes to which its own node has lost the connection."""
     follows: str = ""
     """The writer, if this copy is a follower that can reach it."""
+    failure: str = ""
+    """Why an earlier process of this copy stopped, if the log has not grown since."""
 
 
 class GetStats(Request[CopyStats | None], frozen=True, tag="otp.GetFigures"):
@@ -110,6 +114,10 @@ def shard_health(
             continue
         if stats.is_silent:
             missing[node] = "is not responding"
+        elif stats.failure and stats.position < best.position:
+            # `stalled` comes too late: the writer takes a large entry that could not be saved for
+            # one on a slow link. A copy that lacks nothing cannot show that it saves again.
+            missing[node] = REPORTS + stats.failure
         elif not stats.has_log or stats.position < best.position - IN_FLIGHT_MAX:
             missing[node] = CATCHING_UP
         elif writer is not None and node in copies[writer].away:

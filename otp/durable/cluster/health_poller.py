@@ -33,7 +33,11 @@ from otp.worker.gen_server import GenServer
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
 """The time for the reply of a shard to its own front, and for that of a front."""
 PROBLEM_SECONDS = 15.0
-"""How long the exit reason of a copy is reported. A lasting cause repeats it at each restart."""
+"""How long the exit reason of a copy is reported while it does not run.
+
+A lasting cause repeats it at each attempt to start. A copy that does start may get no entry to fail
+on for minutes, so its `CopyStats.failure` has no time limit.
+"""
 METRICS_SECONDS, UNWELL_METRICS_SECONDS = 10.0, 2.0
 """The time between two polls for the metrics: if all is well, and otherwise."""
 SOON_SECONDS = 0.25
@@ -62,14 +66,14 @@ class HealthPoller:
         self._last = [CopyStats()] * config.shards
         self.unreachable: set[str] = set()
         self.round_trips = _round_trips.setdefault(server, RoundTrips())
-        self._problems: dict[int, tuple[str, float]] = {}
+        self._problems: dict[int, tuple[CopyProblem, float]] = {}
         self._health = Health(config.copies, [], "")
         self._ready: dict[int, bool] = {}
         self._pause = SOON_SECONDS
         self._timer = server.send_after(SOON_SECONDS, HealthPollDue())
 
     def note_problem(self, report: CopyProblem) -> None:
-        self._problems[report.shard] = (report.problem, time.monotonic() + PROBLEM_SECONDS)
+        self._problems[report.shard] = (report, time.monotonic() + PROBLEM_SECONDS)
         self.poll_soon()
 
     def poll_soon(self) -> None:
@@ -109,10 +113,12 @@ class HealthPoller:
             return replace(self._last[number], is_silent=True)
         stats = reply if isinstance(reply, CopyStats) else None
         self._last[number] = stats or CopyStats()
+
+        report, until = self._problems.get(number, (CopyProblem(number, ""), 0.0))
         if stats is not None:
-            return replace(stats, away=sorted(self.unreachable))
-        problem, until = self._problems.get(number, ("", 0.0))
-        return CopyStats(problem=problem) if time.monotonic() < until else None
+            failure = report.problem if report.position == stats.position else ""
+            return replace(stats, away=sorted(self.unreachable), failure=failure)
+        return CopyStats(problem=report.problem) if time.monotonic() < until else None
 
     def ask_group(self, then: Callable[[Health], None]) -> None:
         """Passes the health of the child to `then`."""
