@@ -430,6 +430,8 @@ def test_sudo_imports_as_the_user_of_the_service(
             "import otp\nopen('log', 'w').close()\ndef work(): ...\n"
             "tree = otp.Supervisor('shop', [otp.ChildSpec('a', work)])\n"
         )
+        for name in ("tree.yaml", "sudo_shop.py"):
+            shutil.chown(name, "nobody")
         done = otp_main("install-service", "--system", file)
         assert Path("log").owner() == "nobody"
     assert "  sudo systemctl enable --now shop.service\n" in done.stdout

@@ -17,6 +17,7 @@ from otp.client import systemd_unit
 from otp.client.offline_rollback import go_back
 from otp.releases.remembered import Folder, History, LinkMoved, Unusable, decode, encode
 from otp.supervisor.releases.file import ReleaseFile
+from tests.support.process_settings import umask
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 
@@ -27,8 +28,9 @@ def shop(monkeypatch):
     with tempfile.TemporaryDirectory() as name:
         top = Path(name).resolve()
         top.chmod(0o755)
-        for version in "123":
-            (top / "shop/releases" / version).mkdir(parents=True)
+        with umask(0o022):
+            for version in "123":
+                (top / "shop/releases" / version).mkdir(parents=True)
         (top / "shop/current").symlink_to("releases/3")
         (top / "shop/supervisors.yaml").write_text("{{{")
         monkeypatch.setenv("OTP_RUNS_DIR", str(top / "runs"))

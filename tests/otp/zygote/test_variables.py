@@ -78,6 +78,7 @@ def test_the_env_file_of_another_user_reaches_no_import_of_root(
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         Path(folder, "notes_user.py").write_text(NOTES_USER)
+        Path(folder, "notes_user.py").chmod(0o644)
         (file := Path(folder, "shop.env")).write_text("SHOP_DATABASE=d")
         monkeypatch.syspath_prepend(folder)
         from notes_user import Seen  # type: ignore[import-not-found]

@@ -178,7 +178,8 @@ class App:
         for made in (self.folder, self.folder / "logs"):
             made.mkdir()
             os.chown(made, 65534, 65534)
-        os.mkfifo(self.folder / "commands", 0o644)
+        os.mkfifo(self.folder / "commands")
+        os.chmod(self.folder / "commands", 0o644)
 
     def spec(self, **fields: Any) -> otp.ChildSpec:
         code = 'while read -r line; do eval "$line"; done < commands'
@@ -266,8 +267,10 @@ def test_a_program_enters_its_folder_with_its_own_rights(app: App, otp_start: St
 def test_a_program_runs_in_the_releases_of_another_user(app: App, otp_start: Start) -> None:
     """The user 64321 deploys it. Only the folders for its log and its settings are its own."""
     release, shared = app.folder / "releases" / "7", app.folder / "shared"
-    for made in (release, shared):
-        made.mkdir(parents=True)
+    for made in (release.parent, release, shared):
+        made.mkdir()
+    for folder in (app.folder, release.parent, release, shared):
+        folder.chmod(0o755)
     for name in ("log", "config"):
         (shared / name).mkdir()
         os.chown(shared / name, 65534, 65534)

@@ -13,6 +13,7 @@ import pytest
 import otp
 from otp.core.requests import GetReleases
 from tests.support.ports import free_ports
+from tests.support.process_settings import umask
 from tests.system.help import assert_gone
 from tests.system.releases.projects import BROKEN_MODEL
 
@@ -48,9 +49,13 @@ def test_frozen_processes_are_replaced_after_their_shutdown_time(project):
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can change the user")
 def test_the_user_changes_with_the_release_and_root_loads_no_state_of_another_user(project):
+    def release(version, more=""):
+        with umask(0o022):  # both users must be able to read it
+            return project.release(version, more)
+
     def deploy(version, user, more=""):
         project.tree(*({**child, "user": user} for child in children))
-        return project.otp("deploy", str(project.release(version, more)))
+        return project.otp("deploy", str(release(version, more)))
 
     def check(version, user, count):
         for actor in (project.actor("carts"), project.actor("rooms", "a")):
@@ -61,7 +66,7 @@ def test_the_user_changes_with_the_release_and_root_loads_no_state_of_another_us
     with tempfile.TemporaryDirectory() as folder:  # other users cannot enter that of pytest
         project.folder = Path(folder)
         project.folder.chmod(0o755)
-        project.release(1)
+        release(1)
         project.run(*children)
         check(1, "root", 1)
         done = deploy(2, "nobody", BROKEN_MODEL)

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import otp
 from otp.core import codec
 from otp.core.frames import CALL, MSGPACK
+
+# lmdb imports this at its first use. By then the user is `nobody`, who cannot read a private clone.
+with suppress(ImportError):
+    import lmdb._envid  # noqa: F401
 
 SECONDS = 60
 
