@@ -1,8 +1,10 @@
 """Runs elections, and collects what programs read: `--json`, exported files, the sites' API."""
 
 import json
+import os
 from pathlib import Path
 from typing import Any
+from unittest import mock
 from urllib.parse import urlsplit
 from urllib.request import urlopen
 
@@ -50,6 +52,7 @@ def ballot_outputs() -> Surface:
         found[(f"GET {results}",)] = {"header": _fetch(site, results).partition("\r")[0]}
         outputs["verify"] = eventually(lambda: _verified(site, work), within=SECONDS_MAX)
         found |= _failures(cluster)
+        found["follow --run: variables", "INHERITED"] = {"value": (work / "inherited").read_text()}
         outputs |= _operations(cluster, work)
     for name, value in outputs.items():
         found |= shape((name,), value)
@@ -143,11 +146,13 @@ def _failures(cluster: Cluster) -> Surface:
 
 def _follow(site: str, work: Path) -> dict[str, object]:
     follow = ("-m", "ballot", "follow", f"{site}/elections/a/p")
+    command = 'cat >> changes; echo >> changes; printf %s "$INHERITED" > inherited'
     for options in (
-        ("--run", "cat >> changes; echo >> changes", "--state", "run.json"),
+        ("--run", command, "--state", "run.json"),
         ("--folder", "followed", "--state", "folder.json"),
     ):
-        done = run_python(*follow, *options, cwd=work, timeout=SECONDS_MAX)
+        with mock.patch.dict(os.environ, INHERITED="from the caller"):
+            done = run_python(*follow, *options, cwd=work, timeout=SECONDS_MAX)
         assert done.returncode == 0, done.stderr
     return {
         "follow --run": json_lines((work / "changes").read_text()),

@@ -2,9 +2,11 @@
 
 from collections.abc import Callable
 
+from otp.testing import eventually
+from tests.ballot.web.sites import get
 from tests.compat.sandbox import sandbox
 from tests.compat.surface.files import Surface
-from tests.compat.surface.otp_runner import Output, Runner
+from tests.compat.surface.otp_runner import SECONDS_MAX, Output, Runner
 from tests.otp.programs import write
 from tests.support.ports import free_ports
 
@@ -20,6 +22,7 @@ node:
   name: compat
   cluster: {records_file: cluster.sqlite}
   listen: "127.0.0.1:PORT"
+  metrics: "127.0.0.1:METRICS"
   tls: {ca: certs/ca.pem, cert: certs/compat.pem, key: certs/compat.key}
 children:
   - {id: leader, start: "worker:Idle", singleton: true}
@@ -37,8 +40,8 @@ LATE_JOB = """\
 
 
 def health_outputs() -> Surface:
-    [port] = free_ports(1)
-    tree = TREE.replace("PORT", str(port))
+    port, metrics = free_ports(2)
+    tree = TREE.replace("PORT", str(port)).replace("METRICS", str(metrics))
     with sandbox() as folder:
         otp = Runner(folder)
         write(folder, worker_py=WORKER, tree_yaml=tree)
@@ -48,11 +51,27 @@ def health_outputs() -> Surface:
 
         with otp.node("tree.yaml"):
             _all_is_well(otp)
+            _serves(otp, metrics, "/ready", "all is well")
             _a_job_fails(otp)
+            _serves(otp, metrics, "/ready", "a failed job")
             write(folder, tree_yaml=tree + LATE_JOB)
             _a_job_is_overdue(otp)
             _a_child_is_down(otp)
+            _serves(otp, metrics, "/metrics", "a child is down")
+            otp.found["GET /ready", "a child is down"] = {"status": get(metrics, "/ready")[0]}
     return otp.found
+
+
+def _serves(otp: Runner, port: int, path: str, situation: str) -> None:
+    """Collects a status other than 503, which a busy node can have at any time."""
+
+    def status() -> int | None:
+        found, _ = get(port, path)
+        return None if found == 503 else found
+
+    what = f"an answer to {path} other than 503 ({situation})"
+    found = eventually(status, within=SECONDS_MAX, what=what, ignoring=(OSError,))
+    otp.found[f"GET {path}", situation] = {"status": found}
 
 
 def _all_is_well(otp: Runner) -> None:
@@ -87,6 +106,12 @@ def _a_job_fails(otp: Runner) -> None:
 def _a_job_is_overdue(otp: Runner) -> None:
     assert otp.ask("reload tree.yaml").code == 0
     otp.run_until("jobs", "jobs: overdue", _has_run_and_is_overdue)
+
+    # choices.py has all kinds. These two show that they reach the output as they are.
+    warnings = otp.ask("status").value["warnings"]
+    for path in ("root/backup", "root/late"):
+        kinds = sorted(one["kind"] for one in warnings if one["path"] == path)
+        otp.keep_value(("status: kinds of warnings", path), kinds)
 
 
 def _a_child_is_down(otp: Runner) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from otp.testing import eventually
-from tests.compat.surface.files import Surface
+from tests.compat.surface.files import Name, Surface
 from tests.compat.surface.shapes import json_lines, shape
 from tests.otp.programs import run_otp
 
@@ -52,10 +52,16 @@ class Runner:
 
         return eventually(wanted_output, within=SECONDS_MAX, what=f"a state of `otp {line}`")
 
+    def keep_value(self, name: Name, value: object) -> None:
+        """Collects a value itself, which must be the same in every run."""
+        if value is not None:
+            self.found.setdefault(name, {})["value"] = value
+
     @contextmanager
     def node(self, file: str) -> Iterator[None]:
         try:
-            assert self.ask(f"run -d {file}").code == 0, f"{file} has not started"
+            done = run_otp("run", "-d", file, cwd=self.folder, timeout=SECONDS_MAX, input="")
+            assert done.returncode == 0, f"{file} has not started: {done.stderr}"
             yield
         finally:
             self.ask("stop")

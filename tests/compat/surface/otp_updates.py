@@ -28,6 +28,13 @@ node:
 children:
   - {id: worker, start: "worker:Worker", start_timeout: infinity}
 """
+LINKED_TREE = """\
+id: root
+update: {stable_for: 10ms}
+node: {release: current}
+children:
+  - {id: web, command: [sleep, "1000"], cwd: current}
+"""
 
 
 def update_outputs() -> Surface:
@@ -40,6 +47,7 @@ def update_outputs() -> Surface:
             _failure(otp)
             _cancellation(otp)
             _alerts(otp)
+        _offline_rollback(otp)
     return otp.found
 
 
@@ -88,3 +96,25 @@ def _alerts(otp: Runner) -> None:
     otp.run("test-alert")
     (otp.folder / "alerts-fail").touch()
     otp.run("test-alert", "test-alert: the command fails")
+
+
+def _offline_rollback(otp: Runner) -> None:
+    for version in "12":
+        (otp.folder / "releases" / version).mkdir(parents=True)
+        write(otp.folder / "releases" / version, version=version)
+    (otp.folder / "current").symlink_to("releases/1")
+    write(otp.folder, linked_yaml=LINKED_TREE)
+
+    def roll_back(name: str, options: str = "") -> None:
+        output = otp.run(f"rollback --offline current {options}", name)
+        # Scripts decide by these values whether the link has moved.
+        otp.keep_value((name, "state"), output.get("state"))
+        otp.keep_value((name, "committed"), output.get("committed"))
+
+    with otp.node("linked.yaml"):
+        assert otp.ask("deploy releases/2").code == 0
+        roll_back("rollback --offline: a node is running")
+    roll_back("rollback --offline --dry-run", "--dry-run")
+    roll_back("rollback --offline")
+    roll_back("rollback --offline: no earlier release")
+    otp.run("rollback --offline releases", "rollback --offline: no link")

@@ -2,13 +2,20 @@
 
 import argparse
 import shutil
+from typing import Literal
 
 import pytest
 from msgspec.structs import replace
 
 import otp.testing
+from ballot.web.results.counts import NoResult
+from otp.core import jobs
 from otp.spec import encode
+from otp.telemetry import health
+from tests.ballot.report import results
+from tests.ballot.web.sites import StillReader, known, running
 from tests.compat.surface import files
+from tests.compat.surface.ballot_statuses import ELECTION, Site
 from tests.compat.surface.compare import breaks
 from tests.compat.surface.record import record
 from tests.compat.surface.schemas import schema_surface
@@ -71,6 +78,50 @@ def test_a_changed_computed_default_is_a_break(monkeypatch):
 
     monkeypatch.setattr(encode, "alert_config", with_double_grace)
     assert broken("otp-defaults") == ["node > alerts > grace: default was 120.0, and is 240.0"]
+
+
+def test_a_renamed_kind_of_warning_is_a_break(monkeypatch):
+    kinds = {name.replace("overdue_job", "late_job"): rule for name, rule in health.KINDS.items()}
+    monkeypatch.setattr(health, "KINDS", kinds)
+    assert broken("choices") == ["otp status: kind of warning > overdue_job is gone"]
+
+
+def test_a_note_that_becomes_a_warning_is_a_break(monkeypatch):
+    monkeypatch.delitem(health.LEVELS, "gave_up")
+    assert broken("choices") == [
+        "otp status: kind of warning > gave_up: levels was ['note'], and is ['warning']"
+    ]
+
+
+def test_a_renamed_result_of_a_job_is_a_break(monkeypatch):
+    monkeypatch.setattr(jobs, "Result", Literal["success", "failed", "running", "unknown", "lost"])
+    assert broken("choices") == ["otp jobs: result > ok is gone"]
+
+
+def test_another_status_of_a_refusal_is_a_break(monkeypatch):
+    monkeypatch.setattr(NoResult, "status_code", 404)
+    name = (f"GET {ELECTION}/results", "voting is open")
+    definition, _ = results.runoff()
+
+    with running(StillReader([known("a/one", definition, "open")])) as port:
+        site = Site(port)
+        site.keep(*name, site.ask("/api/elections/a/one/results"))
+
+    recorded = {name: files.read("ballot-statuses")[name]}
+    assert breaks(recorded, site.found) == [f"{' > '.join(name)}: status was 409, and is 404"]
+
+
+@pytest.mark.parametrize(
+    ("subject", "name"),
+    [
+        ("otp-update-outputs", ("rollback --offline", "committed")),
+        ("otp-variables", ("on_give_up", "OTP_REASON")),
+    ],
+)
+def test_the_record_has_what_only_a_real_node_shows(subject, name):
+    recorded = files.read(subject)
+    today = {other: facts for other, facts in recorded.items() if other != name}
+    assert breaks(recorded, today) == [f"{' > '.join(name)} is gone"]
 
 
 def test_a_changed_exit_code_is_a_break():
