@@ -135,7 +135,7 @@ class Site:
 
 
 def statuses() -> Surface:
-    with sandbox() as work:
+    with sandbox() as work, _files_for_streams():
         with _server(work) as server:
             site = Site(server.port)
             _life_of_an_election(site, server, work)
@@ -144,6 +144,17 @@ def statuses() -> Surface:
             _other_requests(site)
             _too_many_streams(site)
         return site.found | _without_elections(server)
+
+
+@contextmanager
+def _files_for_streams() -> Iterator[None]:
+    """Both ends need a file for each stream. The site of 0.6.0 keeps the limit that it inherits."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, max(soft, 2 * STREAMS_MAX)), hard))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 @contextmanager
@@ -265,10 +276,7 @@ def _other_requests(site: Site) -> None:
 
 def _too_many_streams(site: Site) -> None:
     request = b"GET /api/events HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as streams:
-        streams.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
-        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 2 * STREAMS_MAX), hard))
         for _ in range(STREAMS_MAX):
             stream = socket.create_connection(("127.0.0.1", site.port), SECONDS_MAX)
             streams.enter_context(stream).sendall(request)
