@@ -19,15 +19,13 @@ from importlib.util import decode_source, resolve_name
 from types import FunctionType
 from typing import Any, NamedTuple
 
-QUOTE_CHARACTERS_MAX = 160
 OTHER_LINES_MAX = 5
-"""The notice quotes one line, and gives the numbers of this many others."""
+"""The notice describes one line, and gives the numbers of this many others."""
 SCRIPT_BYTES_MAX = 1_000_000
 """A larger script is generated or holds data, and is not checked."""
 
 _ARRIVES = ("os.environ", "os.environb", "sys.path", "sys.argv", "__main__", "__mp_main__")
 """Workers get these as they are at the first call. The last two are the script's own variables."""
-_SECRET_WORDS = ("key", "secret", "passw", "token", "credential", "auth", "dsn")
 _HARMLESS_IMPORTS = sys.stdlib_module_names | {"otp", "__main__"}
 
 _checked: dict[str, object] = {}
@@ -57,10 +55,10 @@ def _mention_once() -> None:
     with warnings.catch_warnings():
         # Python has shown the script's own warnings already. Other threads keep theirs.
         warnings.filterwarnings("ignore", module="<unknown>")
-        numbers = lost_lines(source, variables, sys.modules.copy())
+        lines = lost_lines(source, variables, sys.modules.copy())
 
-    if numbers:
-        _write_to_stderr(notice(path, source, numbers))
+    if lines:
+        _write_to_stderr(notice(path, lines))
 
 
 def _write_to_stderr(line: str) -> None:
@@ -91,16 +89,9 @@ def _is_own_script(path: str, variables: Mapping[str, Any]) -> bool:
     return os.path.getsize(path) <= SCRIPT_BYTES_MAX
 
 
-def notice(path: str, source: str, numbers: list[int]) -> str:
-    """Returns the line for stderr. It quotes the first of these lines."""
-    first, *others = numbers
-    quote = source.split("\n")[first - 1].strip()
-    target, equals, _ = quote.partition("=")
-    if equals and any(word in target.lower() for word in _SECRET_WORDS):
-        quote = f"{target}= ..."  # stderr often ends in a log that others read
-    if len(quote) > QUOTE_CHARACTERS_MAX:
-        quote = quote[:QUOTE_CHARACTERS_MAX] + "..."
-
+def notice(path: str, lines: dict[int, str]) -> str:
+    """Returns the line for stderr, which others may read. So it never quotes the script."""
+    first, *others = lines
     also = ""
     if others:
         listed = ", ".join(map(str, others[:OTHER_LINES_MAX]))
@@ -112,13 +103,15 @@ def notice(path: str, source: str, numbers: list[int]) -> str:
     if os.path.basename(path) == "__main__.py":
         advice = "run_script=True skips a __main__.py, so repeat this setup in an initializer"
     return (
-        f"otp.Executor: workers do not run line {first} of {path}, `{quote}`{also}. "
+        f"otp.Executor: workers do not run line {first} of {path}, which {lines[first]}{also}. "
         f"{advice}, or pass run_script=False to hide this notice.\n"
     )
 
 
-def lost_lines(source: str, variables: Mapping[str, Any], modules: Mapping[str, Any]) -> list[int]:
-    """Returns the numbers of the lines with setup: assignments first, since imports may be idle.
+def lost_lines(
+    source: str, variables: Mapping[str, Any], modules: Mapping[str, Any]
+) -> dict[int, str]:
+    """Returns what each line with setup does, by number: assignments first, as imports may be idle.
 
     `variables` are the script's, and `modules` is `sys.modules`. They say which names are modules,
     and which imports have run. Raises SyntaxError if it meets an invalid statement.
@@ -132,7 +125,10 @@ def lost_lines(source: str, variables: Mapping[str, Any], modules: Mapping[str, 
     mentions = _Mentions(statements)
     assignments = sorted(top_level.lost_assignments(mentions))
     imports = sorted(top_level.lost_imports(mentions))
-    return list(dict.fromkeys(assignments + imports))
+    lines: dict[int, str] = {}
+    for number, effect in assignments + imports:
+        lines.setdefault(number, effect)
+    return lines
 
 
 # ---------------------------------------------------------------- the script as text
@@ -281,6 +277,8 @@ class _Assignment(NamedTuple):
     """The name with which the target begins."""
     origin: str
     """The full name of that variable's value, such as "os.environ"."""
+    target: str
+    """The target up to its first subscript, since even a key may be a secret."""
 
 
 class _TopLevel:
@@ -409,24 +407,26 @@ class _TopLevel:
         if isinstance(target, ast.Name) and target.id in self._origins:
             origin = self._origins[target.id]
             if _with_parents([origin + path]).isdisjoint(_ARRIVES):
-                self._assignments.append(_Assignment(line, target.id, origin))
+                self._assignments.append(
+                    _Assignment(line, target.id, origin, target.id + path.rstrip("."))
+                )
 
-    def lost_assignments(self, mentions: _Mentions) -> Iterator[int]:
-        for line, variable, origin in self._assignments:
+    def lost_assignments(self, mentions: _Mentions) -> Iterator[tuple[int, str]]:
+        for line, variable, origin, target in self._assignments:
             # After `from module import thing`, a function that mentions it gets a current copy.
             is_module = origin in self._modules or "." not in origin
             is_named = issubclass(type(self._variables.get(variable)), type | FunctionType)
             if is_module or is_named or not mentions.is_in_definition(variable):
-                yield line
+                yield line, f"changes {target}"
 
-    def lost_imports(self, mentions: _Mentions) -> Iterator[int]:
+    def lost_imports(self, mentions: _Mentions) -> Iterator[tuple[int, str]]:
         outside = [
             one for one in self._imports if one.module.partition(".")[0] not in _HARMLESS_IMPORTS
         ]
         used = _with_parents(one.module for one in outside if mentions.has_any(one.names))
         for line, module, _ in outside:
             if module not in used and not self._is_part_of(module, used):
-                yield line
+                yield line, f"imports {module}"
 
     def _is_part_of(self, module: str, packages: set[str]) -> bool:
         """Whether one of these packages imports the module itself, as torch does with torch.nn."""

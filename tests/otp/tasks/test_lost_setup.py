@@ -194,12 +194,12 @@ def as_main(tmp_path, monkeypatch):
     return install
 
 
-def test_each_script_gets_one_line_that_quotes_it_and_names_the_option(as_main, capsys):
+def test_each_script_gets_one_line_that_names_the_target_and_the_option(as_main, capsys):
     main = as_main(b"import plugin\n" + SCRIPT)
     lost_setup.mention_once()
     lost_setup.mention_once()
     [line] = capsys.readouterr().err.splitlines()
-    assert f"line 3 of {main.__file__}, `{RATE}` (nor line 1)" in line
+    assert f"line 3 of {main.__file__}, which changes taxes.RATE (nor line 1)" in line
     assert "run_script=True" in line
 
     as_main(name="other.py")
@@ -207,16 +207,33 @@ def test_each_script_gets_one_line_that_quotes_it_and_names_the_option(as_main, 
     assert "other.py" in capsys.readouterr().err
 
 
-def test_the_notice_hides_a_secret():
-    line = lost_setup.notice("job.py", 'openai.api_key = "sk-123"', [1])
+@pytest.mark.parametrize(
+    ("line", "effect"),
+    [
+        ("import taxes; taxes.URL = 'postgresql://shop:horse@db'", "changes taxes.URL"),
+        ("import taxes; taxes.TABLE['horse'] = 1", "changes taxes.TABLE"),
+        ("import taxes; taxes.TABLE['horse'].owner = 1", "changes taxes.TABLE"),
+        ("import taxes; setattr(taxes, 'password', 'horse')", "changes taxes.password"),
+        ("import taxes; setattr(taxes, str('horse'), 1)", "changes taxes"),
+        ("import taxes; url = 'horse'; taxes.RATE += 1", "changes taxes.RATE"),
+        ("import taxes; del taxes.TABLE['horse']", "changes taxes.TABLE"),
+        ("import plugin  # the password is horse", "imports plugin"),
+    ],
+)
+def test_the_notice_never_has_a_value(as_main, capsys, line, effect):
+    main = as_main(line.encode())
 
-    assert "`openai.api_key = ...`" in line
+    lost_setup.mention_once()
+
+    said = capsys.readouterr().err
+    assert f"line 1 of {main.__file__}, which {effect}. " in said
+    assert "horse" not in said
 
 
 def test_a_thread_that_outlives_the_last_line_gets_the_notice(as_main, capsys):
     del as_main().__file__
     lost_setup.mention_once()
-    assert RATE in capsys.readouterr().err
+    assert "taxes.RATE" in capsys.readouterr().err
 
 
 def test_the_main_module_of_a_package_gets_advice_that_works_there(as_main, capsys):
@@ -226,11 +243,9 @@ def test_the_main_module_of_a_package_gets_advice_that_works_there(as_main, caps
 
 
 def test_the_line_has_a_limit(as_main, capsys):
-    as_main(b"import taxes\n" + (b"taxes.RATE = '" + b"x" * 1000 + b"'\n") * 100)
+    as_main(b"import taxes\n" + (b"taxes.RATE = 1\n") * 100)
     lost_setup.mention_once()
-    said = capsys.readouterr().err
-    assert "x...` (nor line 3, 4, 5, 6, 7, ...)" in said
-    assert "x" * lost_setup.QUOTE_CHARACTERS_MAX not in said
+    assert "taxes.RATE (nor line 3, 4, 5, 6, 7, ...)" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -247,7 +262,7 @@ def test_encodings_and_warnings_change_nothing(as_main, capsys, content, action)
     with warnings.catch_warnings(record=True) as shown:
         warnings.simplefilter(action)
         lost_setup.mention_once()
-    assert f"line 3 of {main.__file__}, `taxes.RATE = 'é'`" in capsys.readouterr().err
+    assert f"line 3 of {main.__file__}, which changes taxes.RATE" in capsys.readouterr().err
     assert shown == []
 
 
@@ -294,7 +309,7 @@ def test_a_real_script_gets_the_notice_and_survives_a_full_disk(tmp_path):
     command = [sys.executable, "-W", "error", str(script)]
     buffered = os.environ | {"PYTHONUNBUFFERED": ""}
     done = subprocess.run(command, env=buffered, capture_output=True, text=True, check=True)
-    assert "`json.x = 1`" in done.stderr
+    assert "changes json.x" in done.stderr
 
     with open("/dev/full", "wb") as full:
         assert subprocess.run(command, env=buffered, stderr=full, check=False).returncode == 0
