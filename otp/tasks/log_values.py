@@ -18,7 +18,7 @@ import sys
 import typing
 import weakref
 from collections.abc import Callable, Iterator
-from types import FunctionType, WrapperDescriptorType
+from types import FunctionType, MethodType, WrapperDescriptorType
 from typing import Any
 
 from otp.core import script
@@ -218,13 +218,22 @@ def has_finalizer(obj: Any) -> bool:
     """Whether code runs when this object is collected."""
     if type(obj) is weakref.finalize or has_del(type(obj)):
         return True
-    for reference in weakref.getweakrefs(obj):
-        callback = reference.__callback__ if type(reference) is weakref.ref else None
-        # Weak sets and dictionaries have callbacks too, which only forget the object.
-        is_weak_container = getattr(callback, "__module__", "") in ("weakref", "_weakrefset")
-        if type(callback) is weakref.finalize or (callback is not None and not is_weak_container):
-            return True
-    return False
+    references = [one for one in weakref.getweakrefs(obj) if type(one) is weakref.ref]
+    return any(_is_finalizer(one.__callback__) for one in references)
+
+
+def _is_finalizer(callback: Any) -> bool:
+    """Whether the callback of a weak reference may do more than forget the object.
+
+    Weak containers and libraries such as SQLAlchemy keep their books with plain functions. For
+    clean-up they have callable objects, such as `weakref.finalize`. Any code of the user's counts.
+    """
+    if callback is None or type(getattr(callback, "__self__", None)) in _CONTAINERS:
+        return False  # as in `weakref.ref(obj)` and `weakref.ref(obj, references.discard)`
+
+    from otp.core.script_pickler import is_library  # it is large
+
+    return type(callback) not in (FunctionType, MethodType) or not is_library(callback.__module__)
 
 
 def _neighbours(obj: Any) -> Iterator[Any]:

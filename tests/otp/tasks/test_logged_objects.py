@@ -15,6 +15,7 @@ import pickle
 import queue
 import sys
 import threading
+import weakref
 from unittest import mock
 
 import pytest
@@ -172,6 +173,40 @@ def test_a_copy_without_its_finalizer_keeps_its_class_and_attributes(tmp_path):
     assert second.path == original.path
     del first, second
     assert original.path.exists()
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+@pytest.mark.long
+def test_a_row_in_a_database_session_is_copied(is_saved):
+    from sqlalchemy import create_engine, orm
+
+    from tests.otp.tasks.log_rows import Order
+
+    engine = create_engine("sqlite://")
+    Order.metadata.create_all(engine)
+    with orm.Session(engine) as session:
+        session.add(order := Order(id=7))
+        if is_saved:
+            session.flush()
+
+        dumped = log_values.dump(order)
+    engine.dispose()
+
+    assert pickle.loads(dumped.data).id == 7
+
+
+def test_which_callbacks_of_weak_references_are_finalizers():
+    def is_finalizer(register):
+        watched = threading.Event()
+        kept = register(watched)
+        assert kept is not None
+        return log_values.has_finalizer(watched)
+
+    assert not is_finalizer(weakref.ref)
+    assert not is_finalizer(lambda one: weakref.WeakSet([one]))
+    assert not is_finalizer(lambda one: weakref.ref(one, [].append))
+    assert is_finalizer(lambda one: weakref.ref(one, lambda _: None))
+    assert is_finalizer(lambda one: weakref.finalize(one, int))
 
 
 SCRIPT = """
