@@ -13,6 +13,7 @@ import builtins
 import dis
 import functools
 import sys
+from collections import UserDict
 from collections.abc import Iterator
 from contextlib import suppress
 from types import CodeType, FrameType, FunctionType, ModuleType
@@ -26,6 +27,8 @@ Place = tuple[str, str]
 """The names of a module and of its attribute."""
 _OF_THE_PROCESS = frozenset({MAIN, "builtins", "sys"})
 """Modules whose attributes mean something else in another process, such as `sys.stdin`."""
+_DIRECT_STEPS = ("STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
+"""Instructions that ignore the methods of a subclass of dict: `global`, and the body of a class."""
 SCANNED_CODE_MAX = 4096
 """So many code objects keep the result of `_steps`."""
 
@@ -143,6 +146,13 @@ def _import_variable(id: str, path: str, places: list[Place], kind: str, why: st
         program.unsent[path] = f"{why}, and {error}"
         return
     program.set(path, value)
+    if not not_yet_imported(program):
+        program.variables["__builtins__"] = builtins  # in case `ImportingBuiltins` had to stay
+
+
+def not_yet_imported(program: Program) -> set[str]:
+    """Returns the variables that a worker will import at their first use."""
+    return {name for name in program.importable if name not in program.variables}
 
 
 class ImportingBuiltins(dict[str, Any]):
@@ -170,12 +180,48 @@ class ImportingBuiltins(dict[str, Any]):
         return self._program.variables[name]
 
 
+class ImportingGlobals(UserDict[str, Any], dict[str, Any]):  # type: ignore[misc]
+    """A view of a script's variables that imports one at its first use.
+
+    Inner functions, such as generator expressions, inherit the globals of their function, and take
+    their builtins from those. So `ImportingBuiltins` would slow all inner functions of the script.
+    """
+
+    def __init__(self, program: Program) -> None:
+        self.data = program.variables
+        self._importable = program.importable
+
+        # The interpreter reads these from the dict itself.
+        dict.update(self, __name__=MAIN, __builtins__=builtins)
+        with suppress(AttributeError):
+            dict.update(self, __package__=program.find("__package__"))
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self.data:
+            if name not in self._importable:
+                return builtins.__dict__[name]
+            self._importable[name]()
+        return self.data[name]
+
+    def copy(self) -> Any:
+        return self.data.copy()
+
+    @classmethod
+    def suits(cls, code: CodeType) -> bool:
+        """Whether code reaches its globals only through `__getitem__`."""
+        if any(operation in _DIRECT_STEPS for operation, _ in _steps(code)):
+            return False
+        return all(cls.suits(part) for part in code.co_consts if isinstance(part, CodeType))
+
+
 def announce(path: str, place: Place) -> None:
-    """Says that workers have their own object."""
+    """Says that workers have their own object, and what that costs."""
+    full_name = ".".join(place)
     say_once(
-        f"{path} cannot be pickled, so a worker that uses it imports {'.'.join(place)}. "
+        f"{path} cannot be pickled, so a worker that uses it imports {full_name}. "
         "Your script's changes to it do not arrive there; make them in the worker, for example in "
-        "the initializer"
+        f"the initializer. Functions that name {path} are slow there; for full speed, use "
+        f"`import {place[0]}` and write {full_name}"
     )
 
 

@@ -9,6 +9,7 @@ Import this module only on demand: it loads logging and threading, which double 
 from __future__ import annotations
 
 import abc
+import builtins
 import contextvars
 import copyreg
 import dis
@@ -37,7 +38,12 @@ from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
-from otp.core.module_objects import ImportingBuiltins, reduce_sentinel
+from otp.core.module_objects import (
+    ImportingBuiltins,
+    ImportingGlobals,
+    not_yet_imported,
+    reduce_sentinel,
+)
 from otp.core.newer import reduce_newer
 from otp.core.pickled import Reduced
 from otp.core.script import MAIN, Need, Program
@@ -161,7 +167,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         if (found := self._hints.reduce(obj)) is not None:
             return self._with_late_state(obj, found)
         if isinstance(obj, FunctionType):
-            if (program := script.owner(obj.__globals__)) is not None:
+            variables = obj.__globals__
+            if isinstance(variables, ImportingGlobals):
+                variables = variables.data
+            if (program := script.owner(variables)) is not None:
                 return self._reduce_function(obj, program)
             if is_library(module) and not is_importable(obj):
                 return self._reduce_function(obj, None)
@@ -291,17 +300,24 @@ def _function_state(function: FunctionType) -> dict[str, Any]:
 
 def _make_function(where: str, is_script: bool, code: CodeType, cells: Any) -> FunctionType:
     variables = script.namespace(where) if is_script else script.imported(where).__dict__
-    importable = script.get(where).importable if is_script else {}
-    if not importable or names_in(code).isdisjoint(importable):
+    if not is_script or not script.get(where).importable:
         return FunctionType(code, variables, None, None, cells)
 
-    # A function keeps the builtins that it was created with. These are slower, so they stay in
-    # place only for an inner function that needs them, which is created later.
-    before = variables["__builtins__"]
-    variables["__builtins__"] = ImportingBuiltins(script.get(where))
-    function = FunctionType(code, variables, None, None, cells)
+    # Some variables are imported at their first use. Any way to notice that use slows the function
+    # that has it, so only those that name such a variable get one.
+    program = script.get(where)
+    late = not_yet_imported(program)
     inner = [part for part in code.co_consts if isinstance(part, CodeType)]
-    if all(names_in(part).isdisjoint(importable) for part in inner):
+    inner_needs_them = any(late & names_in(part) for part in inner)
+    if inner_needs_them and ANY_NAME not in names_in(code) and ImportingGlobals.suits(code):
+        return FunctionType(code, ImportingGlobals(program), None, None, cells)
+
+    # A function keeps the builtins that its globals had when it was created. An inner function is
+    # created later, so for its sake they have to stay there until the import.
+    before = variables["__builtins__"]
+    variables["__builtins__"] = ImportingBuiltins(program) if late & names_in(code) else builtins
+    function = FunctionType(code, variables, None, None, cells)
+    if not inner_needs_them:
         variables["__builtins__"] = before
     return function
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pickle
+import subprocess
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -587,6 +589,90 @@ def test_a_function_that_may_import_a_variable_has_the_usual_builtins(tmp_path: 
     (notice,) = run_with_modules(BUILTINS, tmp_path)
 
     assert "store.db" in notice
+
+
+FULL_SPEED = """
+import sys
+import store
+from store import db
+RATE, calls = 2, 0
+
+def is_fast():
+    "Python has its fast path only for exact dicts."
+    frames = [sys._getframe(), next(sys._getframe() for _ in "a"), (lambda: sys._getframe())()]
+    return [type(frame.f_builtins) is type(frame.f_globals) is dict for frame in frames]
+
+def direct(is_used):
+    return is_used and db is store.db, is_fast()
+def inner(is_used):
+    return [db is store.db and abs(RATE) for _ in range(is_used)], is_fast()
+def assigns(is_used):
+    global calls
+    calls += 1
+    return next((db is store.db for _ in range(is_used)), None), is_fast()
+def counted():
+    return calls
+def closure():
+    return lambda: (RATE, db is store.db)
+
+FAST = [True] * 3
+with otp.Executor(1) as executor:
+    assert executor.submit(direct, False).result(30) == (False, FAST)
+    assert executor.submit(inner, False).result(30) == ([], FAST)
+    assert executor.submit(lambda: is_fast()).result(30) == FAST
+    RATE = 3
+    assert executor.submit(inner, True).result(30) == ([3], FAST)
+with otp.Executor(1) as executor:
+    assert executor.submit(closure).result(30).__globals__ is globals()
+with otp.Executor(1) as executor:
+    assert executor.submit(assigns, False).result(30)[1][0]
+    assert executor.submit(assigns, True).result(30) == (True, FAST)
+    assert executor.submit(counted).result(30) == 2
+"""
+
+
+def test_only_a_function_that_names_an_imported_object_is_slow(tmp_path):
+    (notice,) = run_with_modules(FULL_SPEED, tmp_path)
+
+    assert "slow" in notice
+    assert "`import store`" in notice
+
+
+VIEW = """
+import inspect, typing, warnings
+import cloudpickle
+from store import db
+from . import sibling
+LIMIT = 5
+
+def look_around(number: "int" = 0):
+    from . import sibling as again
+    rows = [db for _ in range(number)]
+    try:
+        undefined
+    except NameError as error:
+        name = error.name
+    copy = cloudpickle.loads(cloudpickle.dumps(lambda: LIMIT))
+    caller = inspect.currentframe().f_globals
+    return again is sibling, name, copy(), caller.copy()["LIMIT"], dict(caller)["LIMIT"], (
+        typing.get_type_hints(look_around), (lambda: 0).__module__
+    )
+
+same(look_around)
+"""
+
+
+@pytest.mark.long
+def test_a_function_that_may_import_a_variable_has_the_usual_globals(tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/sibling.py").touch()
+    (tmp_path / "app/job.py").write_text(HEAD + VIEW)
+    (tmp_path / "store.py").write_text(MODULES["store"])
+
+    command = [sys.executable, "-m", "app.job"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stderr
 
 
 UNLOADABLE = """
