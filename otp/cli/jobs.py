@@ -6,12 +6,13 @@ import argparse
 import time
 
 from otp.cli.command import Command, ask, node_arguments, paint, print_answer
+from otp.client.control.selection import find_all
 from otp.client.control.updates import OLDER_NODE
 from otp.client.control.view import span
 from otp.core.errors import OtpError, Undecodable
-from otp.core.jobs import JobInfo
-from otp.core.requests import GetJobs, NodeInfo, ProcessInfo
-from otp.core.states import obstacle_to_runs
+from otp.core.jobs import JobInfo, JobsView
+from otp.core.requests import DismissFailure, GetJobs, NodeInfo, ProcessInfo
+from otp.core.states import has_failed_run, obstacle_to_runs
 from otp.core.text import one_line
 
 HEADINGS = ("JOB", "LAST RUN", "TOOK", "NODE", "LAST SUCCESS", "NEXT RUN", "RESULT")
@@ -19,14 +20,39 @@ HEADINGS = ("JOB", "LAST RUN", "TOOK", "NODE", "LAST SUCCESS", "NEXT RUN", "RESU
 
 def _jobs(arguments: argparse.Namespace) -> None:
     try:
-        jobs = ask(arguments, GetJobs()).jobs
+        view = ask(arguments, GetJobs())
     except Undecodable as error:
         raise OtpError(f"the node does not record its jobs: {OLDER_NODE}") from error
     processes = ask(arguments, NodeInfo())
+    if arguments.dismiss is not None:
+        _dismiss(arguments, view, processes)
+        return
+
+    jobs = view.jobs
     rows = [HEADINGS, *(_cells(job, processes) for job in jobs)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     heading, *lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
     print_answer(arguments, jobs, paint()(heading, "bold") if jobs else "no jobs", *lines)
+
+
+def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[ProcessInfo]) -> None:
+    failed = {*view.failures, *(row.path for row in processes if has_failed_run(row))}
+    paths = [arguments.dismiss]
+    if arguments.dismiss not in failed:  # a job below a stopped supervisor has no row
+        paths = [one.row.path for one in find_all(processes, paths) if one.row.path in failed]
+
+    for path in paths:
+        try:
+            ask(arguments, DismissFailure(path.partition("/")[2]))
+        except Undecodable as error:
+            raise OtpError(f"--dismiss is not possible: {OLDER_NODE}") from error
+    lines = [f"{path}: its failed run is dismissed" for path in paths]
+    print_answer(arguments, {"dismissed": paths}, *lines or ["no failed run to dismiss"])
+
+
+def _dismiss_argument(parser: argparse.ArgumentParser) -> None:
+    text = "end the warning about the failed run of the job at PATH, without running it again"
+    parser.add_argument("--dismiss", metavar="PATH", help=text)
 
 
 def _cells(job: JobInfo, processes: list[ProcessInfo]) -> tuple[str, ...]:
@@ -54,13 +80,15 @@ def _local_time(at: float | None) -> str:
 
 
 JOBS = Command(
-    arguments=(node_arguments,),
+    arguments=(_dismiss_argument, node_arguments),
     run=_jobs,
     json="print a JSON array with one object per job: path, result, reason, node, started, "
-    "seconds, last_success, next_run, success_within, overdue_since",
+    "seconds, last_success, next_run, success_within, overdue_since; with --dismiss, one object: "
+    "dismissed",
     examples="""\
 examples:
   otp jobs                        did last night's backup finish?
+  otp jobs --dismiss tax-report   it has failed, but need not run again
 
 Times are local. A job with `success_within` keeps its row across restarts, and
 every node of a cluster knows the row of such a singleton.""",

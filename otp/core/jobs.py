@@ -30,7 +30,7 @@ class JobRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
     - `since`: when the job first had `success_within`.
     - `success`: when its last successful run ended.
-    - `failure`: its last failed run, until a later run succeeds.
+    - `failure`: its last failed run, until it is cleared, as by a later run that succeeds.
     - `cleared`: failures up to the run with this number no longer count.
     """
 

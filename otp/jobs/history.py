@@ -186,7 +186,28 @@ class JobHistory:
             job = self._jobs().get(process.address)
             if job is not None and not job.autostart:
                 news = replace(news, failure=last)
+        elif self._stop_leaves_no_failure(process, reason):
+            news = replace(self._records[process.address], last=last, cleared=last.number)
         self._record(process.address, news)
+
+    def _stop_leaves_no_failure(self, process: ChildProcess, reason: Reason) -> bool:
+        """Whether a run was stopped on request, and the job should have no failure after that."""
+        job = self._jobs().get(process.address)
+        if job is None or not process.stopping or process.exit_order or reason.kind == "crash":
+            return False
+        if not (job.schedule or job.success_within):
+            return True  # it may be a server that is started by hand, and never exits by itself
+
+        # Only a success ends an earlier failure. And a run that ignores its stop signal has failed
+        # if `success_within` asks that runs finish.
+        is_excused = job.shutdown == "brutal_kill" or not job.success_within
+        return reason.kind == "killed" and is_excused and not self._records[process.address].failure
+
+    def dismiss(self, address: str) -> None:
+        """Ends the warning about a job's failed run, also on the other nodes of a singleton."""
+        self._supervisors.child(address).forget_failure()
+        if address in self._jobs() and (failure := self._failure(address)):
+            self._record(address, replace(self._records[address], cleared=failure.number))
 
     def _record(self, address: str, news: JobRecord) -> None:
         if address not in self._jobs():
@@ -198,7 +219,7 @@ class JobHistory:
             self.publish()
 
     def _failure(self, address: str) -> RunRecord | None:
-        """Returns the last failed run of a job, unless a later run has succeeded."""
+        """Returns the last failed run of a job, unless that failure has been cleared since."""
         if (job := self._specs.get(address)) is None:
             return None
         record = self._records[address]
@@ -210,7 +231,7 @@ class JobHistory:
 
         # `last` decides, since the next run is the first to copy it to `failure`.
         last = record.last
-        if not last.number or self._runs_here(last):
+        if last.number <= record.cleared or self._runs_here(last):
             return record.failure
         if not last.result:  # the node had another name then
             return replace(last, result=LOST)

@@ -280,10 +280,11 @@ def _roughly(seconds: float) -> str:
 
 
 def _failed_jobs(facts: Facts) -> Findings:
+    ending = "{0}. This ends with a run that succeeds, or with `otp jobs --dismiss {1}`"
     rows = [*filter(has_failed_run, facts.rows)]
     for row in rows:
         text = f"its last run failed ({one_line(row.last_exit)}); see `otp logs {row.path}`"
-        yield row.path, row.failing_since, text
+        yield row.path, row.failing_since, ending.format(text, row.path)
     for path, run in facts.jobs.failures.items():
         if any(row.path == path for row in rows):
             continue
@@ -294,7 +295,7 @@ def _failed_jobs(facts: Facts) -> Findings:
         else:
             text = f"its last run failed on node {run.node} ({run.result})"
             text += f"; see `otp logs {path}` there"
-        yield path, run.ended, text
+        yield path, run.ended, ending.format(text, path)
 
 
 def _overdue_jobs(facts: Facts) -> Findings:
@@ -302,7 +303,8 @@ def _overdue_jobs(facts: Facts) -> Findings:
         if job.overdue_since is not None and job.success_within:
             age = _roughly(facts.now - job.overdue_since + job.success_within)
             text = f"no run has succeeded for {age} (success_within)"
-            yield job.path, job.overdue_since, f"{text}; {_overdue_advice(job, facts.rows)}"
+            text += f"; {_overdue_advice(job, facts.rows)}"
+            yield job.path, job.overdue_since, f"{text}. This ends with a run that succeeds"
 
 
 def _overdue_advice(job: JobInfo, rows: Sequence[ProcessInfo]) -> str:
@@ -461,7 +463,8 @@ def _overdue_calls(facts: Facts) -> Findings:
     since = _sums(facts, "durable_overdue_since_seconds")
     for path, count in _sums(facts, "durable_shard_overdue_calls").items():
         calls = "1 deferred call is" if count == 1 else f"{count:.0f} deferred calls are"
-        yield path, since.get(path, 0.0), f"{calls} overdue; see `otp durable {path} --overdue`"
+        advice = f"see `otp durable {path} --overdue`, then mend the cause or use `--drop ID`"
+        yield path, since.get(path, 0.0), f"{calls} overdue; {advice}"
 
 
 def _counted(metric: str, singular: str, plural: str, rest: str) -> Callable[[Facts], Findings]:
@@ -552,13 +555,14 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
         "failed_calls",
         "deferred call has",
         "deferred calls have",
-        "failed; see `otp durable PATH --failed`",
+        "failed; see `otp durable PATH --failed`, then use `--retry ID` or `--drop ID`",
     ),
     "discarded_call": _counted(
         "discarded_calls",
         "failed call was",
         "failed calls were",
-        "discarded at the limit; see `otp logs PATH`, then retry or drop the others",
+        "discarded at the limit; see `otp logs PATH`, then retry or drop the others, which "
+        "`otp durable PATH --failed` lists",
     ),
     "class_misfit": _class_mismatches,
     "unreadable_key": _counted(
@@ -571,7 +575,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
         "erasing_copies",
         "file still has",
         "files still have",
-        "erased keys; see `otp durable PATH`",
+        "erased keys; see `otp durable PATH`. This ends when each file has been rewritten",
     ),
     "mixed_versions": _mixed_versions,
     "failed_job": _failed_jobs,

@@ -11,7 +11,7 @@ import otp
 from otp.core import requests
 from otp.core.frames import NodeConfig
 from otp.core.jobs import JobInfo, JobRecord, RunRecord, merged
-from otp.core.messages import NORMAL, SHUTDOWN
+from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
 from otp.core.reports import RunSkipped
 from otp.core.tree import AlertConfig, WireChild, WireSupervisor
 from otp.jobs.history import SAVE_RETRY_SECONDS
@@ -86,6 +86,13 @@ class Single:
         if reason is not None:
             self.parts.spawner.exit(self.parts.supervisors.child("backup").process, reason)
 
+    def run_and_stop(self, reason=SHUTDOWN):
+        self.run()
+        process = self.parts.supervisors.child("backup").process
+        self.parts.handler.ask(requests.TerminateChild("backup"), ignore, "/")
+        self.parts.spawner.exit(process, reason)
+        self.wait(1)
+
 
 @pytest.fixture(autouse=True)
 def state(tmp_path, monkeypatch):
@@ -130,7 +137,8 @@ def test_a_failure_outlasts_restarts_until_a_run_succeeds(success_within, alerts
 
     node = boot()
     assert node.warnings == {
-        "failed_job": "its last run failed (crash: injected); see `otp logs shop/backup`"
+        "failed_job": "its last run failed (crash: injected); see `otp logs shop/backup`. "
+        "This ends with a run that succeeds, or with `otp jobs --dismiss shop/backup`"
     }
 
     node.run(SHUTDOWN)  # as in a reboot during the next run
@@ -171,6 +179,110 @@ def test_a_stopped_run_is_no_success_even_if_it_exits_with_0():
 
     assert node.job.last_success is None
     assert "overdue_job" in node.warnings
+
+
+def test_a_stop_ends_the_failure_of_a_server_that_is_started_by_hand():
+    boot = partial(Single, shop(JOB), alerts=AlertConfig())
+    boot().run(CRASH)
+    node = boot()
+    assert "failed_job" in node.warnings
+
+    node.run_and_stop()
+
+    assert not node.warnings
+    assert not boot().warnings
+
+
+@pytest.mark.parametrize("job", [NIGHTLY, replace(JOB, success_within=1000)])
+@pytest.mark.parametrize("reason", [SHUTDOWN, KILLED])
+def test_a_stop_does_not_end_the_failure_of_a_job_that_should_succeed(job, reason):
+    boot = partial(Single, shop(replace(job, shutdown="brutal_kill")), alerts=AlertConfig())
+    boot().run(CRASH)
+
+    boot().run_and_stop(reason)
+
+    assert "failed_job" in boot().warnings
+
+
+IGNORED_ITS_SIGNAL = Reason("killed", "it did not exit within 5 s (shutdown)")
+
+
+@pytest.mark.parametrize(
+    ("job", "reason", "has_failed"),
+    [
+        (replace(JOB, shutdown="brutal_kill"), KILLED, False),
+        (replace(NIGHTLY, shutdown="brutal_kill"), KILLED, False),
+        (replace(NIGHTLY, shutdown="brutal_kill", success_within=1000), KILLED, False),
+        (NIGHTLY, IGNORED_ITS_SIGNAL, False),
+        (replace(NIGHTLY, success_within=1000), IGNORED_ITS_SIGNAL, True),
+        (JOB, CRASH, True),
+    ],
+)
+def test_which_stopped_runs_are_failures_after_a_restart(job, reason, has_failed):
+    boot = partial(Single, shop(job), alerts=AlertConfig())
+
+    boot().run_and_stop(reason)
+
+    assert ("failed_job" in boot().warnings) == has_failed
+
+
+def test_a_run_timeout_is_no_stop_on_request():
+    boot = partial(Single, shop(replace(JOB, run_timeout=10)), alerts=AlertConfig())
+
+    boot().run(seconds=12)
+
+    assert "run_timeout" in boot().warnings["failed_job"]
+
+
+@pytest.mark.parametrize("success_within", [0, 1000])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_dismissed_failure_stays_away_until_the_next_one(success_within, is_restarted):
+    tree = shop(replace(NIGHTLY, success_within=success_within))
+    boot = partial(Single, tree, alerts=AlertConfig())
+    node = boot()
+    node.run(NORMAL)
+    node.run(CRASH)
+    if is_restarted:
+        node = boot()
+    before = node.job
+
+    node.get(requests.DismissFailure("backup"))
+
+    assert not node.warnings
+    assert node.job == before  # it is no success
+    node = boot()
+    assert not node.warnings
+    node.run(CRASH)
+    assert "failed_job" in boot().warnings
+
+
+def test_a_dismissal_does_not_cover_the_run_in_progress():
+    boot = partial(Single, shop(NIGHTLY), alerts=AlertConfig())
+    node = boot()
+    node.run(CRASH)
+    node.run()
+
+    node.get(requests.DismissFailure("backup"))
+    assert not node.warnings
+
+    node.parts.spawner.exit(node.parts.supervisors.child("backup").process, CRASH)
+    assert "failed_job" in boot().warnings
+
+
+@pytest.mark.long
+def test_the_command_in_the_warning_ends_it(otp_main, otp_start):
+    job = otp.ChildSpec("backup", command=["false"], schedule="0 3 1 1 *")
+    node = otp_start(otp.Supervisor("shop", [job]))
+    assert json.loads(otp_main("jobs", "--dismiss", "backup", "--json").stdout) == {"dismissed": []}
+    with node.expect(otp.ChildExited, "shop/backup"):
+        otp_main("start", "backup")
+    (warning,) = json.loads(otp_main("status", "--json").stdout)["warnings"]
+
+    _, *words = warning["text"].split("`")[-2].split()
+    assert "shop/backup" in otp_main(*words).stdout
+
+    assert otp_main("status", "--strict", "--jobs").returncode == 0
+    assert "no process 'backups'" in otp_main("jobs", "--dismiss", "backups").stderr
 
 
 def test_a_failure_outlasts_a_restart_of_its_supervisor():
@@ -360,6 +472,18 @@ def test_a_singletons_failure_follows_the_job_until_a_run_succeeds():
     assert "on node a (crash: injected)" in pair.warnings(pair.b)["failed_job"]
     pair.run(pair.b, NORMAL)
     assert not pair.warnings(pair.a) and not pair.warnings(pair.b)
+
+
+@pytest.mark.parametrize("where", ["a", "b"])
+def test_a_singletons_failure_can_be_dismissed_on_any_node(where):
+    pair = Pair()
+    pair.run(pair.a, CRASH)
+
+    getattr(pair, where).get(requests.DismissFailure("backup"))
+    pair.wait(LEASE)
+
+    assert not pair.warnings(pair.a)
+    assert not pair.warnings(pair.b)
 
 
 @pytest.mark.long
