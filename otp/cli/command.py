@@ -11,7 +11,7 @@ import re
 import signal
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, NoReturn
 
 import msgspec
@@ -57,6 +57,25 @@ def complain(code: int, *problems: str) -> int:
     return code
 
 
+def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
+    """Prints notes to stderr. With --json, they also go into the next object of `print_answer`.
+
+    Then a stderr that shares its pipe with stdout gets none, or the output could not be parsed.
+    """
+    vars(arguments).setdefault("notes", []).extend(texts)
+    is_json = arguments.json or arguments.command == "call"
+    if not (is_json and shares_pipe()):
+        complain(OK, *(f"otp {arguments.command}: {text}" for text in texts))
+
+
+def shares_pipe() -> bool:
+    """Whether stderr goes to the same pipe or file as stdout, as after `2>&1`."""
+    with suppress(OSError, AttributeError):  # a stream may be closed, or have no descriptor
+        is_shared = os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+        return is_shared and not sys.stdout.isatty()
+    return False
+
+
 def print_lines(*lines: str) -> None:
     """Prints lines and flushes, so that a write error is raised here and not at exit."""
     if hasattr(sys.stdout, "reconfigure"):
@@ -72,10 +91,16 @@ def print_json(value: Any) -> None:
 
 def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None:
     """Prints an answer: the value with --json, or else these lines."""
-    if arguments.json:
-        print_json(value)
-    else:
+    if not arguments.json:
         print_lines(*lines)
+        return
+
+    if notes := vars(arguments).pop("notes", None):
+        value = msgspec.json.decode(msgspec.json.encode(value))
+        if isinstance(value, dict):  # an array has no place for them
+            own = value.setdefault("notes", [])
+            own += [note for note in notes if note not in own]
+    print_json(value)
 
 
 def paint() -> view.Paint:
@@ -124,7 +149,7 @@ def run_dir(arguments: argparse.Namespace, *, exited: bool = False) -> str:
 
     def say(text: str) -> None:
         if not is_silent:
-            complain(OK, f"otp {arguments.command}: {text}")
+            add_notes(arguments, text)
 
     folder: str = arguments.run_dir or find_run_dir(arguments.name, file, say)
     if not exited:

@@ -17,6 +17,7 @@ from otp.cli.command import (
     PATH_HELP,
     Command,
     UsageError,
+    add_notes,
     complain,
     duration,
     node_arguments,
@@ -77,7 +78,7 @@ def _restart(arguments: argparse.Namespace) -> None:
             arguments.paths,
             rolling=arguments.rolling,
             pause=arguments.pause if arguments.has_pause else None,
-            on_note=lambda note: complain(0, f"otp restart: {note}"),
+            on_note=lambda note: add_notes(arguments, note),
         )
     _wait(arguments, targets)
 

@@ -22,6 +22,7 @@ from otp.cli.command import (
     paint,
     print_lines,
     run_dir,
+    shares_pipe,
 )
 from otp.client.client import Channel
 from otp.client.control.history import PathFilter
@@ -168,7 +169,7 @@ def _logs(arguments: argparse.Namespace) -> None:
         raise OtpError(f"cannot read {folder}: {error.strerror}") from None
     running = "" if text else node
     # Programs read JSON and pipes, and must get each line once and whole.
-    is_for_program = arguments.json or _shares_pipe()
+    is_for_program = arguments.json or shares_pipe()
     unfinished = _UnfinishedLines("" if is_for_program else running)
     begun = unfinished.read()
     paths = [*known, *(line.path for line in begun)]
@@ -187,14 +188,6 @@ def _logs(arguments: argparse.Namespace) -> None:
         complain(OK, f"otp logs: {text}")
     elif follower is not None:
         _follow(follower, unfinished, is_wanted, printer, node)
-
-
-def _shares_pipe() -> bool:
-    """Whether stderr goes to the same pipe or file as stdout, as after `2>&1`."""
-    with suppress(OSError, AttributeError):  # a stream may be closed, or have no descriptor
-        is_shared = os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
-        return is_shared and not sys.stdout.isatty()
-    return False
 
 
 def _processes(run_dir: str) -> list[ProcessInfo]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import errno
 import os
-import sys
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
@@ -19,11 +18,11 @@ from otp.cli.command import (
     OK,
     Command,
     UsageError,
+    add_notes,
     complain,
     node_arguments,
     paint,
     print_answer,
-    print_json,
     print_lines,
     run_dir,
     timeout_argument,
@@ -84,8 +83,7 @@ def summary(diff: Sequence[DiffLine]) -> str:
 def _diff(arguments: argparse.Namespace) -> int:
     with closing(connect(arguments)) as control:
         diff = _compare(arguments, control)
-    if arguments.json:
-        print_json(_as_json(diff))
+    print_answer(arguments, _as_json(diff))
     return CHANGES if diff.changes else OK
 
 
@@ -109,10 +107,10 @@ def _reload(arguments: argparse.Namespace) -> int:
         )
     if not result.problem:
         notes += _sync_tree_file(arguments.file)
-    complain(OK, *(f"otp reload: {note}" for note in notes))
+    add_notes(arguments, *notes)
     diff.notes += notes
     if arguments.json:
-        print_json(_as_json(diff) | msgspec.to_builtins(result))
+        print_answer(arguments, _as_json(diff) | msgspec.to_builtins(result))
     elif not result.problem:
         print_lines(_last_line(result.changes, diff))
     if result.problem:
@@ -153,7 +151,7 @@ def _scale(arguments: argparse.Namespace) -> int:
             arguments.count,
             arguments.timeout,
             report_cancel,
-            on_note=lambda note: complain(OK, f"otp scale: {note}"),
+            on_note=partial(add_notes, arguments),
         )
     noun = "process" if result.processes == 1 else "processes"
     print_answer(
@@ -169,8 +167,7 @@ def _compare(arguments: argparse.Namespace, control: ControlConnection) -> Diff:
     diff.notes += option_notes(diff.declared, diff.options)
     if arguments.command == "reload":
         diff.notes += code_notes(control, diff, new_code=arguments.new_code)
-    for note in diff.notes:
-        print(f"otp {arguments.command}: {note}", file=sys.stderr)
+    add_notes(arguments, *diff.notes)
     if not arguments.json:
         print_lines(*render(diff.lines, paint()))
     return diff

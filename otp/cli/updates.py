@@ -16,7 +16,7 @@ from otp.cli.command import (
     OK,
     PATH_HELP,
     Command,
-    complain,
+    add_notes,
     duration,
     node_arguments,
     print_answer,
@@ -90,9 +90,11 @@ def _wait(arguments: argparse.Namespace) -> int:
         for info in [one for one in infos if not one.has_ended] or infos[-1:]:
             seconds = max(arguments.timeout - int(time.monotonic() - begun), 0.0)
             end = follow(control, info, seconds, lambda event: None)
-            print_answer(arguments, as_json(end), describe(end, time.time()))
-            notes = notes_of(end, node_options(arguments))
-            complain(OK, *(f"otp wait: {text}" for text in notes))
+            # The notes follow a line of text, but must be known before an object.
+            if not arguments.json:
+                print_answer(arguments, None, describe(end, time.time()))
+            add_notes(arguments, *notes_of(end, node_options(arguments)))
+            print_answer(arguments, as_json(end))
             code = code if end.state == "done" else FAILURE
     if not (infos or arguments.json):
         print_answer(arguments, None, "no update has run")

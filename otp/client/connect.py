@@ -33,7 +33,9 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
     require_not_exited(folder, name)
     ControlConnection.of(folder).close()  # fails here rather than at the first request
     is_guessed = not (name or run_dir or os.environ.get("OTP_NODE"))
-    return ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
+    node = ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
+    node._is_named = bool(name or run_dir)
+    return node
 
 
 class ConnectedNode(Node):
@@ -46,7 +48,9 @@ class ConnectedNode(Node):
         self.client.locate = lambda: socket_in(self.run_dir, "mailroom.sock")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return ConnectedNode, (self._last_run_dir, self._successor, self._is_guessed)
+        # An earlier version, which may load this, takes no further argument.
+        arguments = self._last_run_dir, self._successor, self._is_guessed
+        return ConnectedNode, arguments, {"_is_named": self._is_named}
 
     @property
     def run_dir(self) -> str:

@@ -62,6 +62,7 @@ class Deployment:
         pause: float | None = None,
         seconds: float = math.inf,
         is_guessed: bool = False,
+        is_named: bool = True,
     ) -> None:
         if problem := problem_with((), rolling=True, pause=pause):
             raise OtpError(problem)
@@ -86,15 +87,19 @@ class Deployment:
         if is_rollback:
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
-        from otp.client.control.own_releases import require_own_link
+        from otp.client.control.own_releases import foreign_release
         from otp.client.control.release_tree import read_release_tree
 
         path = "" if folder is None else os.path.abspath(folder)
-        if path:
-            require_own_link(control, path, is_guessed=is_guessed)
+        if path and (mismatch := foreign_release(control, path, is_guessed=is_guessed)):
+            # OTP_NODE does not count, since it may be left over from other work in this shell.
+            if not is_named:
+                advice = "Start this project's node, or use --name if you mean the other one"
+                raise OtpError(f"{mismatch}; nothing was changed. {advice}")
+            self._notes.append(mismatch)
         # With a timeout of 0, the caller wants to begin the deploy without waiting for its end.
         found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
-        self._notes = found.notes
+        self._notes += found.notes
         self.request = Deploy(
             new_id(),
             path,
