@@ -266,7 +266,7 @@ class _SealedReader:
     def _reading(self, sheets: list[Sheet], told: ReadOptions) -> Reading:
         """Returns the general reader's reading, corrected by what the question says."""
         method = self._method if told.shape else self._contest.method
-        reading = likeliest_reading(self._file, sheets, method, told)
+        reading = likeliest_reading(self._file, sheets, method, told, self._seats)
         for doubt in reading.doubts:
             if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)

@@ -25,6 +25,8 @@ _NUMBER_AT_END = re.compile(r"(.*[^\W\d].*?)[(\[\uff08_ :#-](\d{1,2})[)\]\uff09]
 _EMPTY_BRACKETS = re.compile(r"[(\[] ?[)\]]")
 _VOTE_FOR = re.compile(r"\(Vote For[= ](\d+)\)", re.IGNORECASE)
 _MACHINE_IDS = {"cvrnumber", "tabulatornum", "imprintedid", "scancomputername"}
+_BATCH_IDS = {"batchid", "batch id", "batch_id"}
+"""Tellers use these too, so they prove less than a machine's ids."""
 
 HEADING_CHARS_MAX = 300
 """A longer cell is not searched for a name and a rank."""
@@ -71,8 +73,13 @@ def read_record(table: SourceTable) -> Reading | None:
         if with_ids:
             ids = top[with_ids[0]]
             body.headings = tuple(top[head][j] or ids[j] for j in table.all)
-        if _has_marks(body, boxes) and (with_ids or _are_ranks(body, boxes)):
+        if not _has_marks(body, boxes):
+            continue
+
+        machine = {j for j in table.all if key(body.headings[j]) in _MACHINE_IDS | _BATCH_IDS}
+        if _are_ranks(body, boxes, has_ids=bool(with_ids), has_batches=bool(machine)):
             return _read_contest(body, boxes)
+        table.form.aside |= machine  # batch 1 would be a cross on every ballot
     return None
 
 
@@ -141,34 +148,63 @@ def _has_marks(body: Body, boxes: dict[int, _Box]) -> bool:
     return mostly(all(is_marked(row[j]) is not None for j in boxes) for row in body.rows)
 
 
-def _are_ranks(body: Body, boxes: dict[int, _Box]) -> bool:
-    """Returns whether the numbers are ranks. "Monday (2)" can also be an option in a poll."""
-    headings = [body.headings[j] for j in boxes]
-    if all(map(_CLEAR_BALLOT.fullmatch, headings)):
+def _are_ranks(body: Body, boxes: dict[int, _Box], *, has_ids: bool, has_batches: bool) -> bool:
+    """Returns whether the numbers are ranks. "Monday (2)" can also be an option in a poll.
+
+    Sets `has_two_readings` of the table if the lines also allow the opposite.
+    """
+    table, told = body.table, body.table.told
+    wanted = (box for box in boxes.values() if key(told.question or "") in key(box.contest))
+    first = next(wanted, boxes[min(boxes)])
+    columns = [j for j in boxes if boxes[j].contest == first.contest]
+    headings = [body.headings[j] for j in columns]
+    if told.shape == "ranking" or not first.rank or all(map(_CLEAR_BALLOT.fullmatch, headings)):
         return True
-    has_batches = any(re.fullmatch("batch[ _]?id", key(one)) for one in body.headings)
-    table = body.table
-    names_ranks = all(map(rank_in_header, headings))
-    if has_batches or (names_ranks and table.kind == "r"):
-        return True
-    if table.kind != "r" and (table.told.shape == "grid" or table.told.numbers == "marks"):
+
+    # A line speaks for options if it is a valid ballot of the user's method, but no ranking.
+    # It speaks for ranks if it has too many crosses for that method, or is a real ranking.
+    takes_ranks = table.kind == "r" or table.method == "plurality"
+    crosses_max = 1 if table.kind == "r" else table.seats if takes_ranks else len(columns)
+    ballots = faulty = repeats = overvoted = for_options = for_ranks = 0
+    for row in body.rows:
+        marked = [boxes[j] for j in columns if is_marked(row[j])]
+        has_gap = sorted(box.rank for box in marked) != [*range(1, len(marked) + 1)]
+        has_repeat = len({box.name for box in marked}) < len(marked)
+        ballots += bool(marked)
+        faulty += has_gap
+        repeats += has_repeat
+        overvoted += len(marked) > crosses_max
+        if len(marked) <= crosses_max and (has_gap or has_repeat):
+            for_options += 1
+        else:
+            for_ranks += len(marked) > 1
+
+    few = 3 * FEW * ballots
+    may_be_options = overvoted <= few or faulty > few
+    says_options = told.shape == "grid" or told.numbers == "marks"
+    if says_options and (may_be_options or not (has_batches or table.kind == "r")):
         return False
-    if table.kind in "as" and not names_ranks:
-        return False  # one workshop for each session, as in "Yoga 1", looks just like a ranking
 
-    contest = next(iter(boxes.values())).contest
-    columns = [j for j in boxes if boxes[j].contest == contest]
-    lines = (sorted(boxes[j].rank for j in columns if is_marked(row[j])) for row in body.rows)
-    ballots = [ranks for ranks in lines if ranks]
-    faulty = sum(ranks != [*range(1, len(ranks) + 1)] for ranks in ballots)
-    longer = sum(len(ranks) > 1 for ranks in ballots)
-    if table.kind == "r" or names_ranks:
-        return longer > 0 and faulty <= 3 * FEW * len(ballots)
+    names_ranks = all(map(rank_in_header, headings))
+    says_rank = names_ranks and "rank" in key(headings[0])  # unlike "choice", it names no option
+    if not takes_ranks:  # one workshop for each session, as in "Yoga 1", looks just like a ranking
+        is_likely = has_ids or says_rank
+    elif has_batches or (names_ranks and table.kind == "r"):
+        is_likely = True
+    elif names_ranks or table.kind == "r":
+        is_likely = for_ranks > 0 and faulty <= few
+    else:  # the user expects crosses, so the lines must leave no doubt
+        is_clean = faulty + repeats <= 2 * FEW * ballots
+        is_likely = is_clean and for_ranks >= RANKINGS_MIN and overvoted > for_options
 
-    # The user expects crosses, so the lines must leave no doubt.
-    chosen = ([boxes[j].name for j in columns if is_marked(row[j])] for row in body.rows)
-    faulty += sum(len({*names}) < len(names) for names in chosen)
-    return longer >= RANKINGS_MIN and faulty <= 2 * FEW * len(ballots)
+    # If all crosses are under a 1, only the headings and the method are left to decide.
+    wins_tie = takes_ranks and (has_ids or names_ranks or table.kind == "r")
+    are_ranks = is_likely and for_options <= few and for_options < for_ranks + wins_tie
+    if are_ranks:
+        table.has_two_readings = may_be_options and not says_rank
+    else:
+        table.has_two_readings = (ballots > 0 and faulty <= few) or 0 < for_options <= for_ranks
+    return are_ranks
 
 
 def _read_contest(body: Body, boxes: dict[int, _Box]) -> Reading | None:
@@ -206,7 +242,9 @@ def _check_method(table: SourceTable, contest: str, ranks: Sequence[int]) -> Non
         if table.kind == "r" or table.method == "plurality":
             return
         problem = "This cast vote record contains rankings."
-        offer = Answer("by instant runoff", method="irv")
+        offers = [Answer("by instant runoff", method="irv")]
+        if table.has_two_readings:
+            offers.append(Answer("as crosses for numbered options", ("shape=grid",)))
     else:
         if table.kind in "av":
             return
@@ -217,5 +255,5 @@ def _check_method(table: SourceTable, contest: str, ranks: Sequence[int]) -> Non
                 f"plurality --seats {seats[1]}"
             )
         problem = f"This cast vote record contains crosses for {contest!r}."
-        offer = Answer("the most votes win", method="plurality")
-    raise UnreadableTable(Doubt(f"{problem} How should they be counted?", (offer,), is_sure=True))
+        offers = [Answer("the most votes win", method="plurality")]
+    raise UnreadableTable(Doubt(f"{problem} How should they be counted?", (*offers,), is_sure=True))

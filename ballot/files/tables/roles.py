@@ -67,6 +67,7 @@ class Reading(msgspec.Struct, frozen=True):
     - separator: stands between several names in one cell
     - question, contest: the one of several that counts; the column that names it in a long table
     - withdrawn: candidates whose column is ignored; later ranks move up
+    - has_two_readings: the numbers in headings such as "North 2" can be ranks, or part of names
     - cost: how little the cells fit, to choose between sheets and separators
     """
 
@@ -91,6 +92,7 @@ class Reading(msgspec.Struct, frozen=True):
     cost: float = 0.0
     doubts: tuple[Doubt, ...] = ()
     ranks: tuple[int, ...] = ()
+    has_two_readings: bool = False
 
     def label(self, j: int) -> str:
         """Returns how `--read` names a column: by its heading, or else by its number."""
@@ -113,8 +115,11 @@ class SourceTable:
     Of a large table, it is a sample with the first and the last rows.
     """
 
-    def __init__(self, sheet: Sheet, method: str, told: ReadOptions) -> None:
+    def __init__(self, sheet: Sheet, method: str, told: ReadOptions, seats: int = 1) -> None:
         self.sheet, self.method, self.told = sheet, method, told
+        self.seats = seats
+        self.has_two_readings = False
+        """See `Reading`. It is known once `read_record` has looked at the table."""
         self.kind, self.ties = KIND_OF_METHOD[method], method == "schulze"
         filled = [
             (line, row) for line, row in zip(sheet.lines, sheet.rows, strict=True) if any(row)

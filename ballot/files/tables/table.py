@@ -21,7 +21,7 @@ from ballot.election.counting.tally import CountInputs
 from ballot.election.counting.tally import count as count_ballots
 from ballot.election.messages import Choice
 from ballot.election.validation import KIND_OF_METHOD
-from ballot.files.dataset import OVERVOTED, Dataset
+from ballot.files.dataset import OVERVOTED, Dataset, counted
 from ballot.files.formats.plain import plain_dataset, usual_method, without_unranked
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
@@ -169,7 +169,12 @@ class _TableFile:
         implied: list[str] = []
         if problem := unexplained_lines(reading):
             is_told = told.shape or told.turned or told.columns
-            if confirm_defaults and not is_told:
+            has_crosses = KIND_OF_METHOD[self._method] in "av"
+            if (
+                confirm_defaults
+                and not is_told
+                and unexplained_lines(reading, has_crosses=has_crosses)
+            ):
                 raise AmbiguousTable(self._file, about_unexplained(reading, problem))
             implied.append(f"{problem} The result may be wrong; check how the file was read.")
 
@@ -177,6 +182,8 @@ class _TableFile:
             winners = _winners(data)
             self._ask(_open_doubts(reading), told, winners)
             implied += self._about_implied(reading, told, winners)
+        if reading.has_two_readings and not told.shape:
+            implied += self._about_numbered_columns(reading, told)
         if not reading.names:
             data = _check_spelling(self._file, data, told)
         _check_write_ins(data, told)
@@ -200,6 +207,32 @@ class _TableFile:
             notes.append(doubt.note())
         data = msgspec.structs.replace(data, notes=tuple(notes))
         return TableDataset(**msgspec.structs.asdict(data), reading=reading)
+
+    def _about_numbered_columns(self, reading: Reading, told: ReadOptions) -> Iterator[str]:
+        """Yields a note with the other meaning of headings such as "North 2", and its winners.
+
+        These always differ, since only one of the readings has the numbers in its names.
+        """
+        is_ranked = KIND_OF_METHOD[self._method] == "r"
+        taken = answer("separate options", "shape=grid")
+        other = answer("ranks", "shape=ranking")
+        if reading.ranks:
+            taken, other = other, taken._replace(method="plurality" if is_ranked else "")
+        elif self._method != "plurality" and not is_ranked:
+            other = other._replace(method=usual_method(self._seats))
+
+        try:
+            reader = self._with(other.method)
+            data = reader.settled(with_answer(other.read, told), confirm_defaults=False)
+            outcome = f"elects {', '.join(map(repr, counted(data).winners)) or 'nobody'}"
+        except AmbiguousTable:
+            outcome = "leads to a further question"
+        except FileError:
+            return  # the table cannot have this meaning
+        yield (
+            f"The numbered columns were read as {taken.text} ({taken.options()}). This decides who "
+            f"wins: reading them as {other.text} ({other.options()}) {outcome}."
+        )
 
     def _unlike_site(
         self, data: Dataset, reading: Reading, ballots: TableBallots, told: ReadOptions
@@ -319,7 +352,7 @@ class _TableFile:
 
     def _reading(self, told: ReadOptions) -> Reading:
         """Returns the likeliest reading. Raises FileError, also for what is asked in any case."""
-        reading = _likeliest(self._file, self._sheets, self._method, told)
+        reading = _likeliest(self._file, self._sheets, self._method, told, self._seats)
         known = ", ".join(repr(heading[:40]) for heading in reading.headings if heading)
         known = f"the headings are {known}" if known else "there are no headings"
         for name in (*told.candidate, *told.ignore, *filter(None, [told.count])):
@@ -462,9 +495,11 @@ def _possible_winners(data: Dataset) -> tuple[str, ...]:
 # --- the sheet and its likeliest reading ---------------------------------------------------------
 
 
-def likeliest_reading(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) -> Reading:
+def likeliest_reading(
+    file: Path, sheets: list[Sheet], method: str, told: ReadOptions, seats: int = 1
+) -> Reading:
     """Returns a reading with all its doubts, for a caller that settles them. Raises FileError."""
-    reading = _likeliest(file, sheets, method, told)
+    reading = _likeliest(file, sheets, method, told, seats)
     for doubt in reading.doubts:
         # Paper ballots have one question, so names that continue a ranking belong to it.
         if doubt.question == WHICH_RANKS:
@@ -472,7 +507,9 @@ def likeliest_reading(file: Path, sheets: list[Sheet], method: str, told: ReadOp
     return with_voters(reading, told)
 
 
-def _likeliest(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) -> Reading:
+def _likeliest(
+    file: Path, sheets: list[Sheet], method: str, told: ReadOptions, seats: int = 1
+) -> Reading:
     """Returns the likeliest reading of all sheets. Raises FileError."""
     if told.sheet is not None:
         names = ", ".join(repr(sheet.name) for sheet in sheets if sheet.name)
@@ -485,10 +522,12 @@ def _likeliest(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) 
     unclear: UnreadableTable | None = None
     for sheet in sheets if is_workbook else _with_best_separator(sheets, told):
         try:
-            table = SourceTable(sheet, method, told)
+            table = SourceTable(sheet, method, told, seats)
             has_lists = _has_lists(sheet) and not told.separator
             if reading := _read_lists(table) if has_lists else _read(table):
-                found.append(reading)
+                found.append(
+                    msgspec.structs.replace(reading, has_two_readings=table.has_two_readings)
+                )
         except UnreadableTable as error:
             unclear = unclear or error
     if not found and unclear:

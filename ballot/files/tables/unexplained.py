@@ -26,20 +26,30 @@ _WITH_COUNT = re.compile(r"\d+\s*[x*:]?\s+(.+)")
 _VOTER = re.compile(r"\b(?:name|voter|member|id|e?mail|timestamp)\b", re.IGNORECASE)
 
 
-def unexplained_lines(reading: Reading) -> str:
-    """Returns a sentence about the lines that are not explained, if these are the majority."""
+def unexplained_lines(reading: Reading, *, has_crosses: bool = False) -> str:
+    """Returns a sentence about the lines that are not explained, if these are the majority.
+
+    `has_crosses`: the user expects a poll, so its options may even look like rankings.
+    """
     if reading.shape not in ("cell", "ranking", "grid") or reading.ranks:
         return ""
 
     lines = zip(reading.sheet.lines, reading.sheet.rows, strict=True)
     rows = {n: row for n, row in lines if n >= reading.start and n not in reading.out and any(row)}
     strange = sorted(
-        {*_without_votes(reading, rows), *_odd_lists(reading, rows), *_in_later_sections(rows)}
+        {
+            *_without_votes(reading, rows, has_crosses),
+            *_odd_lists(reading, rows),
+            *_in_later_sections(rows),
+        }
     )
     if len(strange) * 2 <= len(rows):
         return ""
 
-    example = next(filter(None, rows[strange[0]]))
+    row = rows[strange[0]]
+    example = next(
+        filter(None, row[min(reading.columns) :] + row)
+    )  # rather the vote than the voter
     return (
         f"{len(strange):,} of {len(rows):,} lines that were checked have text but do not fit the "
         f"layout of the ballots, such as line {strange[0]}: {example[:40]!r}."
@@ -59,9 +69,9 @@ def about_unexplained(reading: Reading, problem: str) -> Doubt:
     return Doubt(question, (answer(f"yes, with {SHAPES[reading.shape]}", *read),))
 
 
-def _without_votes(reading: Reading, rows: dict[int, list[str]]) -> list[int]:
+def _without_votes(reading: Reading, rows: dict[int, list[str]], has_crosses: bool) -> list[int]:
     """Returns the lines that are neither votes nor abstentions."""
-    may_have_numbers = bool(reading.separator) or _is_poll(reading, rows)
+    may_have_numbers = bool(reading.separator) or _is_poll(reading, rows, has_crosses)
     strange, blank, voted = [], [], []
     for line, row in rows.items():
         cells = [row[j] for j in reading.columns if j < len(row) and row[j]]
@@ -78,25 +88,28 @@ def _without_votes(reading: Reading, rows: dict[int, list[str]]) -> list[int]:
     return strange + [line for line in blank if not _is_abstention(reading, rows[line], usual)]
 
 
-def _is_poll(reading: Reading, rows: dict[int, list[str]]) -> bool:
+def _is_poll(reading: Reading, rows: dict[int, list[str]], has_crosses: bool) -> bool:
     """Returns whether cells such as `4 4 2` are options to choose from, and not whole ballots."""
-    cells = Counter(
-        row[j] for row in rows.values() for j in reading.columns if j < len(row) and row[j]
-    )
+    filled = [row[j] for row in rows.values() for j in reading.columns if j < len(row) and row[j]]
+    cells = Counter(filled)
     votes = Counter({cell: count for cell, count in cells.items() if _is_number_list(cell)})
+    if has_crosses and len(votes) <= max(_OPTIONS_MAX, votes.total() / 2):
+        return True
     if len(votes) > _OPTIONS_MAX or len(votes) == votes.total():
         return False
 
-    # A format that numbers its candidates lists their names.
-    names = {cell for cell in cells if cell not in votes and kind_of(cell) == "text"}
-    if len(names) > 2:
+    # A format that numbers its candidates lists their names once each, above or below the ballots.
+    places = [i for i, cell in enumerate(filled) if cell in votes]
+    outside = filled[: places[0]] + filled[places[-1] + 1 :]
+    if sum(cells[cell] == 1 and kind_of(cell) == "text" for cell in outside) > 2:
         return False
 
-    # Rankings count from 0 or 1 without a gap, and none has a number twice.
+    # Rankings count from 0 or 1 without a gap, and none has a number twice. They share numbers.
     lists = [re.findall(r"\d+", cell) for cell in votes]
     numbers = {number for one in lists for number in one}
     has_gap = not numbers <= {str(n) for n in range(len(numbers) + 1)}
-    return has_gap or any(len(set(one)) < len(one) for one in lists)
+    are_disjoint = len(numbers) == sum(map(len, lists))
+    return has_gap or are_disjoint or any(len(set(one)) < len(one) for one in lists)
 
 
 def _is_abstention(reading: Reading, row: Sequence[str], usual: set[tuple[int, str]]) -> bool:

@@ -6,6 +6,7 @@ from itertools import permutations
 
 import pytest
 
+from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.tables.questions import AmbiguousTable, told
 
@@ -85,3 +86,22 @@ def test_the_options_of_a_poll_can_be_lists_of_numbers(tmp_path, line, options):
     data = load_election(file, method="plurality", confirm_defaults=True)
     assert sorted(dict(data.choices.items()).values()) == [1, 2, 4]
     assert not data.notes
+
+
+@pytest.mark.parametrize(
+    ("method", "options", "has_note"),
+    [
+        ("irv", ("4 4 2", "Other", "4 3 3", "Unsure", "Diamond"), False),
+        ("irv", ("1 2 3", "4 5 6", "7 8 9"), False),
+        ("plurality", ("1 2 3", "2 1 3", "3 2 1"), True),
+    ],
+)
+def test_a_poll_with_lists_of_numbers_is_counted(tmp_path, method, options, has_note):
+    votes = [f"Member {n},{one}" for n, one in enumerate([*options, *[options[0]] * 6])]
+    file = tmp_path / "poll.csv"
+    file.write_text("\n".join(["Voter,Choice", *votes]))
+
+    data = load_election(file, method=method, confirm_defaults=True)
+
+    assert [*counted(data).winners] == [options[0]]
+    assert any("line 2: '1 2 3'" in note for note in data.notes) == has_note
