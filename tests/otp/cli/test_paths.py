@@ -47,6 +47,7 @@ WITH_NODE = {
     "kill": (("--signal", "CONT"), "PID"),
     "signal": (("CONT",), "shop/app/server: PID"),
     "exec": (("--", "printenv", "WHO"), "server"),
+    "jobs": ((), "no failed run to dismiss"),
     "durable": ((), "is not a durable child"),
     "scale": (("2",), "shop/app/pool"),
     "restart": ((), "shop/app/server"),
@@ -98,8 +99,9 @@ def test_commands_for_a_node(kind: str, home: Path, otp_start: Start, otp_main: 
         if kind == "{pid}" and command == "start":  # a stopped child has no pid
             continue
         path = kind.format(id=id, name=name, pid=row.process)
+        option = ["--dismiss"] if command == "jobs" else []
         done = (run_otp if command == "exec" else otp_main)(
-            command, "--run-dir", node.run_dir, path, *rest
+            command, "--run-dir", node.run_dir, *option, path, *rest
         )
         assert done.returncode == (1 if command == "durable" else 0), done
         assert expected.replace("PID", str(row.pid)) in done.stdout + done.stderr, done

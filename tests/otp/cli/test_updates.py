@@ -612,7 +612,10 @@ def test_a_reload_changes_kept_children_and_jobs_for_their_next_start(site):
 def test_a_failed_job_has_a_line_until_its_next_good_run(site):
     command = ["test", "-e", "space"]
     site.start({"id": "backup", "command": command, "cwd": ".", "schedule": "0 0 29 2 *"})
-    line = "shop/backup: its last run failed (crash: exit code 1); see `otp logs shop/backup`\n"
+    line = (
+        "shop/backup: its last run failed (crash: exit code 1); see `otp logs shop/backup`. "
+        "This ends with a run that succeeds, or with `otp jobs --dismiss shop/backup`\n"
+    )
     for text, code in ((line, 3), ("all is well\n", 0)):
         with site.node.expect(otp.ChildExited, "shop/backup"):
             site.otp("start", "backup")

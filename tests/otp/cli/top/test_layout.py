@@ -278,7 +278,7 @@ def test_updates_and_failed_jobs_leave_room_for_the_table(lines: int, shown: int
         3: [*["root/a: updating"] * 2, "and 3 more; see `otp status`"],
         5: [
             *["root/a: updating"] * 4,
-            "root/job: its last run failed (crash: exit code 1); see `otp logs root/job`",
+            "root/job: its last run failed (crash: exit code 1); see `otp logs root/job`. T~",
         ],
     }
     assert len(screen) == lines and screen[2].startswith("n ")
