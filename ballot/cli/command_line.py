@@ -10,7 +10,7 @@ import json
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from io import TextIOWrapper
 from typing import NoReturn
 
@@ -158,6 +158,14 @@ def _exit_code(error: Exception) -> int | None:
         return EXIT_USAGE
     known = (ClusterError, CoordinationError, DemoError, OfficeError, otp.OtpError)
     return EXIT_FAILURE if isinstance(error, known) else None
+
+
+def stderr_joins_stdout() -> bool:
+    """Returns whether both go to one pipe or file, as after `2>&1`. Text would spoil JSON there."""
+    with suppress(OSError, AttributeError):  # a stream may be closed, or have no descriptor
+        is_shared = os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+        return is_shared and not sys.stdout.isatty()
+    return False
 
 
 def _discard_output() -> None:

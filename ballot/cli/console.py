@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import os
 import shutil
+import sys
 import time
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -20,7 +21,7 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
-from ballot.cli.command_line import ConsoleError
+from ballot.cli.command_line import ConsoleError, stderr_joins_stdout
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, SLOW, CommandTimeout, Elections, new_id
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
@@ -49,6 +50,7 @@ from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.vote import Vote
 from ballot.i18n.local_time import BadTime, time_ms, time_text
 from ballot.i18n.machine_zone import machine_zone
+from ballot.report.names import printable
 from ballot.report.result_json import result_fields
 from ballot.report.result_text import result_text
 from ballot.requests import (
@@ -173,6 +175,12 @@ def _about_full_disk(folder: Path) -> str:
     return ""
 
 
+def print_notes(notes: list[str]) -> None:
+    """Prints notes on stderr, beside the answer."""
+    for note in notes:
+        print(f"ballot: {printable(note)}", file=sys.stderr)
+
+
 class ConsoleSession:
     """The connection of one command, and its output. `alone`: it leads to a single server."""
 
@@ -182,10 +190,20 @@ class ConsoleSession:
         self.cluster, self.elections, self._json, self.alone = cluster, elections, json, alone
         self._console = Console(highlight=False)
         self.width = self._console.width
+        self.notes: list[str] = []
+        """Sentences that `show` adds to the JSON, under `notes`."""
+
+    def warn(self, notes: list[str]) -> None:
+        """Adds notes to the JSON. Also prints them on stderr, unless that would spoil the JSON."""
+        self.notes += notes
+        if not (self._json and stderr_joins_stdout()):
+            print_notes(notes)
 
     def show(self, answer: Any, *lines: str | Table) -> None:
         """Prints an answer: as JSON, or these lines."""
         if self._json:
+            if self.notes and answer is not None:
+                answer = msgspec.to_builtins(answer) | {"notes": self.notes}
             print(msgspec.json.encode(answer).decode())
             return
         for line in lines:

@@ -12,9 +12,8 @@ import fcntl
 import os
 import re
 import shlex
-import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,14 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from ballot.cli.command_line import ConsoleError
-from ballot.cli.console import COMMAND_SECONDS, KEY_HELP, ConsoleSession, checked, connects
+from ballot.cli.console import (
+    COMMAND_SECONDS,
+    KEY_HELP,
+    ConsoleSession,
+    checked,
+    connects,
+    print_notes,
+)
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import LOOPBACK
@@ -109,7 +115,7 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
         await _create_paper(session, arguments, file, notes)
         return
     voters = _voters(arguments.file.parent / file.voters, notes) if file.voters else []
-    _warn(notes)
+    session.warn(notes)
     try:
         done = await session.command(m.CreateElection, file.key, definition=file.definition())
         if voters:
@@ -130,9 +136,11 @@ async def _create_paper(
     """Creates all questions, and gives each member a code."""
     definitions = file.definitions()
     people = read_people(arguments.file.parent / file.people, notes, by=arguments.by)
-    _warn([*notes, *people.about_hidden(), *_language_notes(people)])
+    session.warn([*notes, *people.about_hidden(), *_language_notes(people)])
     path = people.file.with_name(people.file.stem + LINKS)
-    by = arguments.by or _default_column(people, ask=not arguments.json and not path.exists())
+    by = arguments.by or _default_column(
+        people, ask=not arguments.json and not path.exists(), warn=session.warn
+    )
     several = len(definitions) > 1
     title = file.title if several else ""
     before = await _paper_so_far(session, definitions, title)
@@ -157,7 +165,7 @@ async def _create_paper(
             _check_no_second_code(path, links, after, by)
         links = after
         _write_links(path, _links_text(links, file.key, sites))
-    _warn(_linked_twice(path, links))
+    session.warn(_linked_twice(path, links))
     codes = code_hashes(links.first_codes)
     paper = before or m.Paper(file.key, tuple(definitions), len(codes), m.roll_hash(codes), title)
     for key, definition in definitions.items():
@@ -172,6 +180,7 @@ async def _create_paper(
     if vote.opens:
         opens = time_text(vote.opens, vote.time_zone)
         next_ = f"it opens automatically at {opens}, or earlier with: ballot open {file.key}"
+    session.notes += _about_addresses(sites)
     session.show(
         done,
         f"created {file.key}: {questions}{count(len(links.members), 'member')}; {next_}",
@@ -213,16 +222,16 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
     questions = await session.questions(key)
     if (paper := Vote(questions.values()).paper) is None:
         voters = _voters(file, notes)
-        _warn(notes)
+        session.warn(notes)
         done = await _send_voters(session, key, voters)
         session.show(done, f"{count(len(voters), 'voter')} from {file} can vote in {key}")
         return
     people = read_people(file, notes, by=arguments.by)
-    _warn([*notes, *people.about_hidden(), *_language_notes(people)])
+    session.warn([*notes, *people.about_hidden(), *_language_notes(people)])
     path = arguments.links or find_links(file.parent, paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
     with _locked(path.parent):
-        links, by = _links_and_column(path, paper.key, arguments.by)
+        links, by = _links_and_column(session, path, paper.key, arguments.by)
         after = with_members(links, people, by, random_code)
         if not arguments.by:
             _check_no_second_code(path, links, after, by)
@@ -230,7 +239,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
         removed = sum(member.removed and member not in unlisted for member in links.members)
         await _check_not_closed(session, paper)
         _write_links(path, _links_text(after, paper.key, sites))
-    _warn(_linked_twice(path, after, known=len(links.members)))
+    session.warn(_linked_twice(path, after, known=len(links.members)))
     done = await _send_codes(session, paper, path, after)
     new = len(after.members) - len(links.members)
     lines = [f"{file} contains no new members for {paper.key}"]
@@ -249,7 +258,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
     path = arguments.links or find_links(Path(), paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
     with _locked(path.parent):
-        links, by = _links_and_column(path, paper.key, arguments.by, arguments.members)
+        links, by = _links_and_column(session, path, paper.key, arguments.by, arguments.members)
         new = random_code if arguments.new_code else None
         try:
             links = without_members(links, arguments.members, by, new)
@@ -338,7 +347,9 @@ def find_links(folder: Path, key: str) -> Path:
     return found[0]
 
 
-def _default_column(people: People, *, ask: bool) -> str:
+def _default_column(
+    people: People, *, ask: bool, warn: Callable[[list[str]], None] = print_notes
+) -> str:
     """Returns the column of email addresses, which identifies members unless --by is given.
 
     If several fit, raises ConsoleError with `ask`, and otherwise says which one it takes.
@@ -349,16 +360,16 @@ def _default_column(people: People, *, ask: bool) -> str:
         raise ConsoleError(f"{people.file}: which column identifies each member? Add {options}")
     if match.unclear:
         text = f"members are identified by the column {match.first!r}; choose another one with --by"
-        _warn([f"{people.file}: {text}"])
+        warn([f"{people.file}: {text}"])
     return match.first or ""
 
 
 def _links_and_column(
-    path: Path, key: str, by: str, wanted: Sequence[str] = ()
+    session: ConsoleSession, path: Path, key: str, by: str, wanted: Sequence[str] = ()
 ) -> tuple[Links, str]:
     """Returns the links, and the column that identifies members, such as the `wanted` ones."""
     table = read_people(path, by=CODE)
-    column = table.column(by) if by else _default_column(table, ask=False)
+    column = table.column(by) if by else _default_column(table, ask=False, warn=session.warn)
     if by and column is None:
         raise ConsoleError(f"{path}: there is no column {by!r}; choose another one with --by")
     if not by and (earlier := _earlier_column(table)) and not is_about_others(earlier):
@@ -473,9 +484,3 @@ def _links_text(links: Links, key: str, sites: Sequence[str]) -> str:
     rows = tuple(PersonRow(member.line, member.cells) for member in links.members)
     found = spoken(People(Path(), links.headings, rows))
     return links_text(links, key, sites, [each.query if each else "" for each in found])
-
-
-def _warn(notes: list[str]) -> None:
-    """Prints notes beside the answer, which may be JSON."""
-    for note in notes:
-        print(f"ballot: {printable(note)}", file=sys.stderr)

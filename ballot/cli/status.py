@@ -141,6 +141,7 @@ async def _show_all(
         "lost": lost,
         "record_store": {"problem": store_problem},
     }
+    session.notes += wrong
     session.show(shown, node_table, *site_table, *wrong, "", *below)
     problems = [problem for _, problem in found if problem]
     if sum(stats.get("status") == STOPPED for stats, _ in found) > 1:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import redirect_stderr, redirect_stdout
 from types import SimpleNamespace
 
 import msgspec
@@ -14,6 +15,7 @@ from ballot.cli.console import ConsoleSession
 from ballot.cli.nodes import sleeping_copies
 from ballot.cli.status import _dormant_election, _election, _stats
 from ballot.client import CommandTimeout
+from ballot.election.messages import Recorded
 from ballot.election.projections import Figures
 from ballot.requests import NodeLog, Outcome
 from otp.replication.messages import START, EntryId, Record
@@ -102,3 +104,15 @@ def test_a_narrow_terminal_cuts_no_key(monkeypatch, capsys):
     table.add_row(key, "certified")
     ConsoleSession(None, None, json=False).show({}, table)
     assert capsys.readouterr().out.split() == ["election", "status", key, "certified"]
+
+
+def test_notes_are_in_the_json_and_never_beside_it(tmp_path):
+    session = ConsoleSession(None, None, json=True)
+
+    with (tmp_path / "out").open("w") as out, redirect_stdout(out), redirect_stderr(out):
+        session.warn(["a member is listed twice"])
+        session.show(Recorded(position=7, leaf=0, version=3))
+
+    answer = msgspec.json.decode((tmp_path / "out").read_text())
+    assert answer["position"] == 7
+    assert answer["notes"] == ["a member is listed twice"]

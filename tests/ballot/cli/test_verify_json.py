@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import redirect_stderr, redirect_stdout
 
 import pytest
 
@@ -74,3 +75,14 @@ def test_a_ballot_is_only_called_counted_with_all_reports(verify):
     counts["opening"]["reports"].pop()
     _, output = verify({**files, "counts.json": counts}, "--code", CODES[0])
     assert (output["unchecked"], output["code"]) == (["reports"], {**ballot, "status": "cast"})
+
+
+def test_a_failure_stays_json_if_stderr_joins_stdout(tmp_path):
+    files = export(tmp_path)
+    files["counts.json"]["counts"]["TX"]["status"] = "closed"
+    file = write(tmp_path, files)
+
+    with (tmp_path / "out").open("w") as out, redirect_stdout(out), redirect_stderr(out):
+        assert command_line.main(["verify", str(file), "--json"]) == 1
+
+    assert json.loads((tmp_path / "out").read_text())["verified"] is False
