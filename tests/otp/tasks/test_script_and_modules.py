@@ -377,6 +377,7 @@ import warnings
 import store
 from store import db as connection
 warnings.simplefilter("error")
+warnings.filterwarnings("ignore", "unclosed database")  # Python 3.13 says so at the exit
 
 class Table:
     db = connection
