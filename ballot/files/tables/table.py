@@ -184,6 +184,12 @@ class _TableFile:
             implied += self._about_implied(reading, told, winners)
         if reading.has_two_readings and not told.shape:
             implied += self._about_numbered_columns(reading, told)
+        elif told.shape == "grid" and any(reading.ranks):
+            implied.append(
+                "The numbered columns were read as ranks in spite of --read shape=grid, since most "
+                "lines are rankings. To count them as separate options, name them with --read "
+                "columns=."
+            )
         if not reading.names:
             data = _check_spelling(self._file, data, told)
         _check_write_ins(data, told)

@@ -64,6 +64,16 @@ def test_clear_rankings_get_no_note(count, ids):
     assert count(table(PAIRS, ids), "--method", "plurality") == ({"North"}, [])
 
 
+def test_a_shape_that_the_lines_overrule_gets_a_note(count):
+    content = table({**PAIRS, (S2,): 2})
+
+    winners, [note] = count(content, "--method", "plurality", "--read", "shape=grid")
+
+    assert winners == {"North"}
+    assert "--read columns=" in note
+    assert count(content, "--method", "plurality", "--read", "columns=2-5") == ({S2}, [])
+
+
 @pytest.mark.parametrize(
     ("content", "options", "winners", "others"),
     [
