@@ -96,7 +96,9 @@ class Deployment:
             if not is_named:
                 advice = "Start this project's node, or use --name if you mean the other one"
                 raise OtpError(f"{mismatch}; nothing was changed. {advice}")
-            self._notes.append(mismatch)
+            self._notes.append(
+                f"note: {mismatch}; keep that folder for as long as this node uses it"
+            )
         # With a timeout of 0, the caller wants to begin the deploy without waiting for its end.
         found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
         self._notes += found.notes
