@@ -43,14 +43,18 @@ FIRST: dict[str, Any] = {
 }
 
 
-def new_world() -> Processes:
-    with open_files():  # a spawner raises the limit of its process
-        return Processes()
+@pytest.fixture(autouse=True)
+def _restore_limit() -> Iterator[None]:
+    """The spawner of each `Processes` raises this process's limit of open files."""
+    with open_files():
+        yield
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[Processes]:
-    with new_world() as made:
+    with open_files():  # this fixture begins before `_restore_limit`
+        made = Processes()
+    with made:
         yield made
 
 
@@ -125,7 +129,7 @@ def test_scenarios_that_kill_a_supervisor_are_left_out_and_counted(
 
 @pytest.mark.long
 def test_a_world_that_loses_its_zygote_says_so() -> None:
-    with new_world() as doomed:
+    with Processes() as doomed:
         os.kill(doomed.zygote_pid, signal.SIGKILL)
         verdict, broken = judge(msgspec.convert(FIRST, Scenario), doomed)
     assert broken and "the zygote exited" in verdict.failure
