@@ -182,11 +182,15 @@ def _are_ranks(body: Body, boxes: dict[int, _Box], *, has_ids: bool, has_batches
     few = 3 * FEW * ballots
     may_be_options = overvoted <= few or faulty > few
     says_options = told.shape == "grid" or told.numbers == "marks"
+    names_ranks = all(map(rank_in_header, headings))
+    # Unlike "choice", this word hardly ever names an option.
+    says_rank = names_ranks and bool(re.search("(?<![a-z])rank", key(headings[0])))
+    if says_rank and takes_ranks and (has_ids or has_batches or table.kind == "r"):
+        table.has_two_readings = for_options > for_ranks
+        return not (says_options and table.has_two_readings)
     if says_options and (may_be_options or not (has_batches or table.kind == "r")):
         return False
 
-    names_ranks = all(map(rank_in_header, headings))
-    says_rank = names_ranks and "rank" in key(headings[0])  # unlike "choice", it names no option
     if not takes_ranks:  # one workshop for each session, as in "Yoga 1", looks just like a ranking
         is_likely = has_ids or says_rank
     elif has_batches or (names_ranks and table.kind == "r"):

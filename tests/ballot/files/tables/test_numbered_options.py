@@ -64,6 +64,18 @@ def test_clear_rankings_get_no_note(count, ids):
     assert count(table(PAIRS, ids), "--method", "plurality") == ({"North"}, [])
 
 
+@pytest.mark.parametrize("method", ["irv", "plurality"])
+def test_headings_that_say_rank_outweigh_the_lines(count, method):
+    firsts = table({(N1,): 5, (S1,): 3}, "CvrNumber", "Rank ")
+    seconds = table({(N1,): 5, (S1,): 3, (N2,): 9}, "CvrNumber", "Rank ")
+
+    assert count(firsts, "--method", method, "--read", "shape=grid")[0] == {"North"}
+
+    winners, [note] = count(seconds, "--method", method)
+    assert winners == {"North"}
+    assert "elects 'North Rank 2'" in note
+
+
 def test_a_shape_that_the_lines_overrule_gets_a_note(count):
     content = table({**PAIRS, (S2,): 2})
 
