@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import abc
 import copyreg
+import dis
 import enum
 import functools
 import gc
@@ -18,7 +19,7 @@ import sys
 import typing
 import weakref
 from collections.abc import Callable, Iterator
-from types import FunctionType, MethodType, WrapperDescriptorType
+from types import CodeType, FunctionType, MethodType, WrapperDescriptorType
 from typing import Any
 
 from otp.core import script
@@ -48,6 +49,8 @@ _HOOKS = frozenset(
     )
 )
 """The attributes with which a class takes part in the pickling of its objects."""
+_BOOKKEEPERS = ("weakref", "_weakrefset", "sqlalchemy", "blinker")
+"""Packages whose functions only forget an object when its weak reference dies."""
 _NEIGHBOURS_MAX = 1_000
 """Parts of an object that are searched for a finalizer, if its own code builds its copy."""
 
@@ -223,17 +226,24 @@ def has_finalizer(obj: Any) -> bool:
 
 
 def _is_finalizer(callback: Any) -> bool:
-    """Whether the callback of a weak reference may do more than forget the object.
-
-    Weak containers and libraries such as SQLAlchemy keep their books with plain functions. For
-    clean-up they have callable objects, such as `weakref.finalize`. Any code of the user's counts.
-    """
+    """Whether the callback of a weak reference may do more than forget the object."""
     if callback is None or type(getattr(callback, "__self__", None)) in _CONTAINERS:
         return False  # as in `weakref.ref(obj)` and `weakref.ref(obj, references.discard)`
+    function = callback.__func__ if type(callback) is MethodType else callback
+    if type(function) is not FunctionType:
+        return True  # such as `weakref.finalize`
+    is_known = str(function.__module__).partition(".")[0] in _BOOKKEEPERS
+    return not is_known and not _only_forgets(function.__code__)
 
-    from otp.core.script_pickler import is_library  # it is large
 
-    return type(callback) not in (FunctionType, MethodType) or not is_library(callback.__module__)
+@functools.lru_cache(maxsize=1_000)
+def _only_forgets(code: CodeType) -> bool:
+    """Whether code calls nothing but the methods that take an item out of a container."""
+    steps = [*dis.get_instructions(code)]
+    calls = sum(step.opname.startswith("CALL") for step in steps)
+    methods = (step.argval for step in steps if step.opname in ("LOAD_METHOD", "LOAD_ATTR"))
+    removals = sum(name in ("pop", "discard", "remove") for name in methods)
+    return calls <= removals and "os" not in code.co_names
 
 
 def _neighbours(obj: Any) -> Iterator[Any]:

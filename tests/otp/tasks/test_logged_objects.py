@@ -11,6 +11,7 @@ import io
 import json
 import logging
 import logging.handlers
+import os
 import pickle
 import queue
 import sys
@@ -195,7 +196,9 @@ def test_a_row_in_a_database_session_is_copied(is_saved):
     assert pickle.loads(dumped.data).id == 7
 
 
-def test_which_callbacks_of_weak_references_are_finalizers():
+def test_which_callbacks_of_weak_references_are_finalizers(tmp_path):
+    file = tmp_path / "file"
+
     def is_finalizer(register):
         watched = threading.Event()
         kept = register(watched)
@@ -205,7 +208,10 @@ def test_which_callbacks_of_weak_references_are_finalizers():
     assert not is_finalizer(weakref.ref)
     assert not is_finalizer(lambda one: weakref.WeakSet([one]))
     assert not is_finalizer(lambda one: weakref.ref(one, [].append))
-    assert is_finalizer(lambda one: weakref.ref(one, lambda _: None))
+    assert not is_finalizer(lambda one: weakref.ref(one, lambda _: {}.pop("key", None)))
+    assert is_finalizer(lambda one: weakref.ref(one, lambda _: file.unlink(missing_ok=True)))
+    assert is_finalizer(lambda one: weakref.ref(one, lambda key: key is None and os.remove(file)))
+    assert is_finalizer(lambda one: weakref.ref(one, lambda key: (key, [0].pop(), file.touch())))
     assert is_finalizer(lambda one: weakref.finalize(one, int))
 
 
