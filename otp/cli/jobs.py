@@ -11,6 +11,7 @@ from otp.client.control.updates import OLDER_NODE
 from otp.client.control.view import span
 from otp.core.errors import OtpError, Undecodable
 from otp.core.jobs import JobInfo, JobsView
+from otp.core.paths import is_in_any
 from otp.core.requests import DismissFailure, GetJobs, NodeInfo, ProcessInfo
 from otp.core.states import has_failed_run, obstacle_to_runs
 from otp.core.text import one_line
@@ -39,7 +40,8 @@ def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[Proc
     failed = {*view.failures, *(row.path for row in processes if has_failed_run(row))}
     paths = [arguments.dismiss]
     if arguments.dismiss not in failed:  # a job below a stopped supervisor has no row
-        paths = [one.row.path for one in find_all(processes, paths) if one.row.path in failed]
+        chosen = [one.row.path for one in find_all(processes, paths)]
+        paths = sorted(path for path in failed if is_in_any(path, chosen))
 
     for path in paths:
         try:
@@ -51,7 +53,9 @@ def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[Proc
 
 
 def _dismiss_argument(parser: argparse.ArgumentParser) -> None:
-    text = "end the warning about the failed run of the job at PATH, without running it again"
+    text = (
+        "end the warning about the failed runs of the jobs at or below PATH, without running them"
+    )
     parser.add_argument("--dismiss", metavar="PATH", help=text)
 
 

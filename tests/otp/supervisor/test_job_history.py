@@ -285,6 +285,19 @@ def test_the_command_in_the_warning_ends_it(otp_main, otp_start):
     assert "no process 'backups'" in otp_main("jobs", "--dismiss", "backups").stderr
 
 
+@pytest.mark.long
+def test_dismissing_a_supervisor_covers_its_jobs(otp_main, otp_start):
+    job = otp.ChildSpec("backup", command=["false"], schedule="0 3 1 1 *")
+    node = otp_start(otp.Supervisor("shop", [otp.Supervisor("jobs", [job])]))
+    with node.expect(otp.ChildExited, "shop/jobs/backup"):
+        otp_main("start", "jobs/backup")
+
+    answer = json.loads(otp_main("jobs", "--dismiss", "jobs", "--json").stdout)
+
+    assert answer == {"dismissed": ["shop/jobs/backup"]}
+    assert otp_main("status", "--strict").returncode == 0
+
+
 def test_a_failure_outlasts_a_restart_of_its_supervisor():
     node = Single(shop(WireSupervisor("jobs", (JOB,))))
     ask = node.parts.handler.ask
