@@ -13,7 +13,6 @@ import builtins
 import dis
 import functools
 import sys
-from collections import UserDict
 from collections.abc import Iterator
 from contextlib import suppress
 from types import CodeType, FrameType, FunctionType, ModuleType
@@ -27,8 +26,11 @@ Place = tuple[str, str]
 """The names of a module and of its attribute."""
 _OF_THE_PROCESS = frozenset({MAIN, "builtins", "sys"})
 """Modules whose attributes mean something else in another process, such as `sys.stdin`."""
-_DIRECT_STEPS = ("STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
-"""Instructions that ignore the methods of a subclass of dict: `global`, and the body of a class."""
+_FORWARDED = (
+    *("__getitem__", "__setitem__", "__delitem__", "__contains__", "__iter__", "__len__", "__eq__"),
+    *("__or__", "__ror__", "get", "keys", "items", "values", "copy", "pop", "setdefault", "update"),
+)
+"""The methods of `ImportingGlobals`."""
 SCANNED_CODE_MAX = 4096
 """So many code objects keep the result of `_steps`."""
 
@@ -146,23 +148,22 @@ def _import_variable(id: str, path: str, places: list[Place], kind: str, why: st
         program.unsent[path] = f"{why}, and {error}"
         return
     program.set(path, value)
-    if not not_yet_imported(program):
-        program.variables["__builtins__"] = builtins  # in case `ImportingBuiltins` had to stay
 
-
-def not_yet_imported(program: Program) -> set[str]:
-    """Returns the variables that a worker will import at their first use."""
-    return {name for name in program.importable if name not in program.variables}
+    current = program.variables["__builtins__"]
+    if isinstance(current, ImportingBuiltins) and current.awaited <= program.variables.keys():
+        program.variables["__builtins__"] = builtins
 
 
 class ImportingBuiltins(dict[str, Any]):
     """Imports a variable at its first use: Python looks for a missing global among the builtins."""
 
-    __slots__ = ("__dict__", "_program")
+    __slots__ = ("__dict__", "_program", "awaited")
 
     def __init__(self, program: Program) -> None:
         super().__init__(vars(builtins))  # the interpreter reads some of them directly
         self._program = program
+        self.awaited: set[str] = set()
+        """The variables for whose sake it stays in the script's `__builtins__`."""
         self.__dict__ = vars(builtins)  # a script expects `__builtins__` to be the module
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -174,43 +175,45 @@ class ImportingBuiltins(dict[str, Any]):
         setattr(builtins, name, value)
 
     def __getitem__(self, name: str) -> Any:
-        if name not in self._program.importable:
+        program = self._program
+        # `eval` and the body of a class bypass the methods of `ImportingGlobals`, and land here.
+        if name in program.variables and type(sys._getframe(1).f_globals) is ImportingGlobals:
+            return program.variables[name]
+        if name not in program.importable:
             return builtins.__dict__[name]
-        self._program.importable[name]()
-        return self._program.variables[name]
+        program.importable[name]()
+        return program.variables[name]
 
 
-class ImportingGlobals(UserDict[str, Any], dict[str, Any]):  # type: ignore[misc]
-    """A view of a script's variables that imports one at its first use.
+class ImportingGlobals(dict[str, Any]):
+    """A view of a script's variables, which has `ImportingBuiltins` as its own `__builtins__`.
 
-    Inner functions, such as generator expressions, inherit the globals of their function, and take
-    their builtins from those. So `ImportingBuiltins` would slow all inner functions of the script.
+    An inner function, such as a generator expression, inherits the globals of its function, and
+    takes its builtins from those. In the variables themselves, they would slow all inner functions.
     """
 
+    # Each slot gets the bound method of the variables, so that no read runs Python code.
+    __slots__ = ("variables", *_FORWARDED)
+
     def __init__(self, program: Program) -> None:
-        self.data = program.variables
-        self._importable = program.importable
+        self.variables = program.variables
+        for name in _FORWARDED:
+            setattr(self, name, getattr(program.variables, name))
 
         # The interpreter reads these from the dict itself.
-        dict.update(self, __name__=MAIN, __builtins__=builtins)
+        dict.update(self, __name__=MAIN, __builtins__=ImportingBuiltins(program))
         with suppress(AttributeError):
             dict.update(self, __package__=program.find("__package__"))
 
-    def __getitem__(self, name: str) -> Any:
-        if name not in self.data:
-            if name not in self._importable:
-                return builtins.__dict__[name]
-            self._importable[name]()
-        return self.data[name]
-
-    def copy(self) -> Any:
-        return self.data.copy()
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (self.variables,)
 
     @classmethod
     def suits(cls, code: CodeType) -> bool:
-        """Whether code reaches its globals only through `__getitem__`."""
-        if any(operation in _DIRECT_STEPS for operation, _ in _steps(code)):
-            return False
+        """Whether code cannot assign to a `global`, which would bypass `__setitem__`."""
+        for operation, name in _steps(code):
+            if operation in ("STORE_GLOBAL", "DELETE_GLOBAL") or name == "exec":
+                return False
         return all(cls.suits(part) for part in code.co_consts if isinstance(part, CodeType))
 
 

@@ -41,7 +41,6 @@ from otp.core.importer import is_importable
 from otp.core.module_objects import (
     ImportingBuiltins,
     ImportingGlobals,
-    not_yet_imported,
     reduce_sentinel,
 )
 from otp.core.newer import reduce_newer
@@ -169,7 +168,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         if isinstance(obj, FunctionType):
             variables = obj.__globals__
             if isinstance(variables, ImportingGlobals):
-                variables = variables.data
+                variables = variables.variables
             if (program := script.owner(variables)) is not None:
                 return self._reduce_function(obj, program)
             if is_library(module) and not is_importable(obj):
@@ -306,18 +305,20 @@ def _make_function(where: str, is_script: bool, code: CodeType, cells: Any) -> F
     # Some variables are imported at their first use. Any way to notice that use slows the function
     # that has it, so only those that name such a variable get one.
     program = script.get(where)
-    late = not_yet_imported(program)
+    late = {name for name in program.importable if name not in variables}
     inner = [part for part in code.co_consts if isinstance(part, CodeType)]
-    inner_needs_them = any(late & names_in(part) for part in inner)
-    if inner_needs_them and ANY_NAME not in names_in(code) and ImportingGlobals.suits(code):
+    awaited = {name for part in inner for name in late & names_in(part)}
+    if awaited and ImportingGlobals.suits(code):
         return FunctionType(code, ImportingGlobals(program), None, None, cells)
 
-    # A function keeps the builtins that its globals had when it was created. An inner function is
-    # created later, so for its sake they have to stay there until the import.
+    # A function keeps the builtins that its globals had when it was created.
     before = variables["__builtins__"]
     variables["__builtins__"] = ImportingBuiltins(program) if late & names_in(code) else builtins
     function = FunctionType(code, variables, None, None, cells)
-    if not inner_needs_them:
+    if awaited:  # an inner function is created later, so they must stay until the import
+        earlier = before.awaited if isinstance(before, ImportingBuiltins) else set()
+        variables["__builtins__"].awaited = awaited | earlier
+    else:
         variables["__builtins__"] = before
     return function
 

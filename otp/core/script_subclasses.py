@@ -159,10 +159,10 @@ def _is_unchanged(watched: list[tuple[ref[type], list[int]]]) -> bool:
 
 
 def announce_missing(name: str, error: Exception) -> None:
-    """Says once that a subclass cannot be sent."""
+    """Says once that a subclass cannot be sent. It omits the error's text, which may be secret."""
     say_once(
-        f"{name} is missing from __subclasses__() in workers: {type(error).__name__}: {error}; "
-        "define it in a module"
+        f"{name} is missing from __subclasses__() in workers, since sending it raises "
+        f"{type(error).__name__}; define it in a module"
     )
 
 

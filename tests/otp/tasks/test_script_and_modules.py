@@ -21,6 +21,7 @@ MODULES = {
 import sqlite3
 NOT_FOUND, OTHER, default = object(), object(), object()
 db, later, settings = sqlite3.connect(":memory:"), None, {"rate": 1}
+other_db = (line for line in "ab")
 def find():
     return NOT_FOUND
 def connect():
@@ -428,6 +429,7 @@ with otp.Executor(1) as executor:
 """
     (line,) = run_with_modules(program, tmp_path)
     assert "Lazy" in line
+    assert "generator" not in line  # the text of an error may have a password
 
 
 HOOK_THAT_FAILS_LATE = """
@@ -595,7 +597,7 @@ def test_a_function_that_may_import_a_variable_has_the_usual_builtins(tmp_path: 
 FULL_SPEED = """
 import sys
 import store
-from store import db
+from store import db, other_db
 RATE, calls = 2, 0
 
 def is_fast():
@@ -607,10 +609,17 @@ def direct(is_used):
     return is_used and db is store.db, is_fast()
 def inner(is_used):
     return [db is store.db and abs(RATE) for _ in range(is_used)], is_fast()
-def assigns(is_used):
-    global calls
-    calls += 1
-    return next((db is store.db for _ in range(is_used)), None), is_fast()
+def evaluates():
+    class Table:
+        rate = RATE
+    rows = [db for _ in ()]
+    return Table.rate, eval("RATE + rate", None, {"rate": 1}), "RATE" in globals(), is_fast()
+def keeps_out():
+    rows = [db for _ in ()]
+    try:
+        return eval("RATE", {})
+    except NameError:
+        return "hidden"
 def counted():
     return calls
 def closure():
@@ -621,11 +630,20 @@ with otp.Executor(1) as executor:
     assert executor.submit(direct, False).result(30) == (False, FAST)
     assert executor.submit(inner, False).result(30) == ([], FAST)
     assert executor.submit(lambda: is_fast()).result(30) == FAST
+    assert executor.submit(evaluates).result(30) == (2, 3, True, FAST)
+    assert executor.submit(keeps_out).result(30) == "hidden"
     RATE = 3
     assert executor.submit(inner, True).result(30) == ([3], FAST)
 with otp.Executor(1) as executor:
     assert executor.submit(closure).result(30).__globals__ is globals()
+
+def assigns(is_used):
+    global calls
+    calls += 1
+    return next((db is store.db for _ in range(is_used)), None), is_fast()
+
 with otp.Executor(1) as executor:
+    assert not executor.submit(lambda is_used=False: is_used and other_db).result(30)
     assert executor.submit(assigns, False).result(30)[1][0]
     assert executor.submit(assigns, True).result(30) == (True, FAST)
     assert executor.submit(counted).result(30) == 2
@@ -633,7 +651,7 @@ with otp.Executor(1) as executor:
 
 
 def test_only_a_function_that_names_an_imported_object_is_slow(tmp_path):
-    (notice,) = run_with_modules(FULL_SPEED, tmp_path)
+    notice, _ = run_with_modules(FULL_SPEED, tmp_path)
 
     assert "slow" in notice
     assert "`import store`" in notice
@@ -656,7 +674,8 @@ def look_around(number: "int" = 0):
     copy = cloudpickle.loads(cloudpickle.dumps(lambda: LIMIT))
     caller = inspect.currentframe().f_globals
     return again is sibling, name, copy(), caller.copy()["LIMIT"], dict(caller)["LIMIT"], (
-        typing.get_type_hints(look_around), (lambda: 0).__module__
+        typing.get_type_hints(look_around, localns={}), eval("LIMIT", caller, {}),
+        (caller | {})["LIMIT"], (lambda: 0).__module__
     )
 
 same(look_around)
