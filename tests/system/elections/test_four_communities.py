@@ -64,7 +64,8 @@ class Machines:
         text = text.replace("0.0.0.0:7400", address)
         text = text[: text.index("etcd:")] + "records_file: ../records.sqlite\n"
         text = re.sub("^metrics:.*\n", "", text, flags=re.M)  # one port is not enough for all
-        folders = "disk_dir: disk\nmemory_dir: memory\nsocket_dir: ../../s\nlog: none\n"
+        # Hidden from the guide's `chmod 600 machines/*/*`, after which only root could enter them.
+        folders = "disk_dir: .disk\nmemory_dir: .memory\nsocket_dir: ../../s\nlog: none\n"
         (site,) = blocks("yaml")
         self.config(name).write_text(text + folders + (site if name == WITH_SITE else ""))
 
@@ -111,7 +112,7 @@ class Machines:
         saves = [self.run(name, "StopPost") for name in MACHINES]
         assert [(save.communicate()[1], save.returncode) for save in saves] == [("", 0)] * 5
         for name in MACHINES:
-            shutil.rmtree(self.config(name).parent / "memory")
+            shutil.rmtree(self.config(name).parent / ".memory")
         self.start(*MACHINES)
 
 
@@ -170,7 +171,7 @@ def test_elections_survive_a_restart_of_all_machines(
     assert "2 ballots" in capsys.readouterr().out
     assert main(["node", "--config", str(machines.config("CA-A-1")), "--save"]) == 1
     assert "CA-A-1 is running, or is being saved: stop it first" in capsys.readouterr().err
-    assert not [*machines.folder.glob("machines/*/disk/copies-*")]  # they would be outdated soon
+    assert not [*machines.folder.glob("machines/*/.disk/copies-*")]  # they would be outdated soon
 
 
 def test_certificates_are_renewed_while_people_vote(
@@ -217,7 +218,7 @@ def test_a_second_machine_with_the_same_name_does_not_join(
     monkeypatch.setattr(otp, "become", lambda *_, **__: pytest.fail("it has joined"))
     config = machines.config("TX-A-1")
     second = config.with_name("second.yaml")
-    second.write_text(config.read_text().replace("disk_dir: disk", "disk_dir: other"))
+    second.write_text(config.read_text().replace("disk_dir: .disk", "disk_dir: other"))
     assert main(["node", "--config", str(second)]) == 1
     errors = capsys.readouterr().err
     assert errors.startswith("ballot: the name TX-A-1 is in use: another machine answers at 127.")
