@@ -63,7 +63,7 @@ def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
     Then a stderr that shares its pipe with stdout gets none, or the output could not be parsed.
     """
     vars(arguments).setdefault("notes", []).extend(texts)
-    is_json = arguments.json or arguments.command == "call"
+    is_json = getattr(arguments, "json", False) or arguments.command == "call"
     if not (is_json and shares_pipe()):
         complain(OK, *(f"otp {arguments.command}: {text}" for text in texts))
 

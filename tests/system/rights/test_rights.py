@@ -48,7 +48,8 @@ ALLOWED = {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases SendTestAlert GetUnfinishedLines "
-        "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers WhyNotReady",
+        "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers WhyNotReady "
+        "DismissFailure",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
