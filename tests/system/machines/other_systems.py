@@ -52,6 +52,16 @@ class NamedLibrary(ctypes.CDLL):
         super().__init__(os.fspath(name), *args, **options)  # TypeError for None, as on Windows
 
 
+def without_owner(stat):
+    """Windows reports the user and the group 0 for every file."""
+
+    def read(*args, **options):
+        _, (fields, more) = stat(*args, **options).__reduce__()
+        return os.stat_result((*fields[:4], 0, 0, *fields[6:]), more)
+
+    return read
+
+
 def pretend(system):
     for name in REAL_MODULES.split():
         importlib.import_module(name)
@@ -65,6 +75,8 @@ def pretend(system):
         remove(ONLY_POSIX)
         sys.modules.update(dict.fromkeys(POSIX_MODULES))
         ctypes.CDLL = NamedLibrary
+        for name in ("stat", "lstat", "fstat"):
+            setattr(os, name, without_owner(getattr(os, name)))
 
 
 if __name__ == "sitecustomize":
