@@ -87,18 +87,12 @@ class Deployment:
         if is_rollback:
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
-        from otp.client.control.own_releases import foreign_release
+        from otp.client.control.own_releases import require_own_link
         from otp.client.control.release_tree import read_release_tree
 
         path = "" if folder is None else os.path.abspath(folder)
-        if path and (mismatch := foreign_release(control, path, is_guessed=is_guessed)):
-            # OTP_NODE does not count, since it may be left over from other work in this shell.
-            if not is_named:
-                advice = "Start this project's node, or use --name if you mean the other one"
-                raise OtpError(f"{mismatch}; nothing was changed. {advice}")
-            self._notes.append(
-                f"note: {mismatch}; keep that folder for as long as this node uses it"
-            )
+        if path:
+            self._notes = require_own_link(control, path, is_guessed=is_guessed, is_named=is_named)
         # With a timeout of 0, the caller wants to begin the deploy without waiting for its end.
         found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
         self._notes += found.notes

@@ -1,4 +1,4 @@
-"""Notices a deploy that gives this project's release folder to the node of another project."""
+"""Keeps a deploy from giving this project's release folder to the node of another project."""
 
 from __future__ import annotations
 
@@ -12,44 +12,54 @@ from otp.client.control_connection import ControlConnection
 from otp.client.literal_tree import LiteralTree
 from otp.client.origin import Origin
 from otp.core import marker
+from otp.core.errors import OtpError
 from otp.core.release import is_within
 from otp.core.requests import Declared, GetDeclared
 
 USUAL_LINK = "current"
 
 
-def foreign_release(control: ControlConnection, folder: str, *, is_guessed: bool) -> str:
-    """Says so if `folder` is a release of this project's link, and the node has another. Else "".
+def require_own_link(
+    control: ControlConnection, folder: str, *, is_guessed: bool, is_named: bool = False
+) -> list[str]:
+    """Raises OtpError if `folder` is a release of this project's link, and the node has another.
 
-    `is_guessed`: the user has not said which node they mean.
+    `is_guessed`: the user has not said which node they mean. If the node `is_named`, this returns a
+    note instead. OTP_NODE is neither, since it may be left over from other work in the shell.
     """
     file = project.find()
     if not file:
-        return ""
+        return []
     trees = _trees_with_links(file)
     owners = [tree for tree in trees if is_release_of(folder, tree.release)]
     if not owners:
-        return ""
+        return []
 
     declared: Declared = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX)
     origin = Origin.of(declared.fixed)
     mark = marker.read(control.run_dir)
     if origin is None or not origin.release or mark is None:
-        return ""  # the deploy refuses a node without a link
+        return []  # the deploy refuses a node without a link
     if any(project.is_same(origin.release, tree.release) for tree in trees):
-        return ""
+        return []
     if project.is_same(mark.file, file):
-        return ""  # its own node, whose `release` has changed since the start
+        return []  # its own node, whose `release` has changed since the start
 
     # Whoever names the node may promote a release from staging, or keep one folder for two links.
     if not is_guessed:
         is_other_tree = all(tree.id not in ("", declared.tree.id) for tree in owners)
         if not mark.file or not is_other_tree or is_release_of(folder, origin.release):
-            return ""
+            return []
 
-    return (
+    mismatch = (
         f"{folder} is a release of {owners[0].release}, but node {mark.name} runs from "
         f"{origin.release}"
+    )
+    if is_named:
+        return [f"note: {mismatch}; keep that folder for as long as this node uses it"]
+    raise OtpError(
+        f"{mismatch}; nothing was changed. Start this project's node, or use --name if you mean "
+        "the other one"
     )
 
 
