@@ -205,7 +205,7 @@ for _ in range(2):
 
     assert done.returncode == 0
     assert done.stderr.count("\n") == lines
-    assert done.stderr.count("taxes.RATE = 19") == lines
+    assert done.stderr.count("which changes taxes.RATE") == lines
     assert done.stderr.count("run_script=True") == lines
 
 

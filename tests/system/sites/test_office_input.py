@@ -73,7 +73,7 @@ def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: AnyCluste
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     ben = Browser(cluster, "TX", officer(cluster, "Ben"))
     cid = Browser(cluster, "TX", officer(cluster, "Cid"))
-    past = ann.new_vote("Past", closes="2020-01-01T10:00")
+    past = ann.new_vote("Past", closes="2020-01-01T10:00", time_zone="UTC")
     lines = b"name,email\nZoe,zoe@x.org\n=cmd(),y@x.org\n"
     for path in (past, ann.new_vote("Sealed", closes="2099-01-01T10:00", time_zone="Asia/Tokyo")):
         revision = ann.revision(f"{path}/members")
