@@ -101,7 +101,8 @@ def test_officers_find_these_members_and_print_their_letters(board):
 @pytest.mark.long
 def test_the_page_warns_if_sending_would_end_after_the_close(board, monkeypatch):
     def close_in(minutes):
-        time = datetime.now(UTC) + timedelta(minutes=minutes)
+        # A vote without a zone of its own takes that of the machine.
+        time = (datetime.now(UTC) + timedelta(minutes=minutes)).astimezone()
         board.both(action="extend", closes=f"{time:%Y-%m-%dT%H:%M}")
 
     monkeypatch.setattr(board.office, "mail", server_at(25, per_hour=10))
