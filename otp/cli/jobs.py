@@ -5,7 +5,8 @@ from __future__ import annotations
 import argparse
 import time
 
-from otp.cli.command import Command, ask, node_arguments, paint, print_answer
+from otp.cli.command import Command, UsageError, ask, node_arguments, paint, print_answer
+from otp.client.control.lifecycle import problem_with
 from otp.client.control.selection import find_all
 from otp.client.control.updates import OLDER_NODE
 from otp.client.control.view import span
@@ -37,8 +38,11 @@ def _jobs(arguments: argparse.Namespace) -> None:
 
 
 def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[ProcessInfo]) -> None:
-    failed = {*view.failures, *(row.path for row in processes if has_failed_run(row))}
     paths = [arguments.dismiss]
+    if problem := problem_with(paths):
+        raise UsageError(problem)
+
+    failed = {*view.failures, *(row.path for row in processes if has_failed_run(row))}
     if arguments.dismiss not in failed:  # a job below a stopped supervisor has no row
         chosen = [one.row.path for one in find_all(processes, paths)]
         paths = sorted(path for path in failed if is_in_any(path, chosen))

@@ -292,6 +292,8 @@ def test_dismissing_a_supervisor_covers_its_jobs(otp_main, otp_start):
     with node.expect(otp.ChildExited, "shop/jobs/backup"):
         otp_main("start", "jobs/backup")
 
+    assert otp_main("jobs", "--dismiss", "").returncode == 2  # an unset variable is not the root
+
     answer = json.loads(otp_main("jobs", "--dismiss", "jobs", "--json").stdout)
 
     assert answer == {"dismissed": ["shop/jobs/backup"]}
