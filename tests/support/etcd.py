@@ -10,7 +10,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+import psutil
+
 import otp
+from otp.testing import eventually
 from tests.support.ports import ports_in_a_row
 
 WITHOUT_ETCD = "needs the program `etcd`: apt-get install etcd-server"
@@ -39,7 +42,8 @@ class EtcdMembers:
 
     def freeze(self, member: int) -> None:
         """Stops a member with SIGSTOP, until `thaw`."""
-        self._node.kill(f"members/{member}", signal=signal.SIGSTOP)
+        process = psutil.Process(self._node.kill(f"members/{member}", signal=signal.SIGSTOP))
+        eventually(lambda: process.status() == psutil.STATUS_STOPPED)
 
     def thaw(self, member: int) -> None:
         """Continues a frozen member."""

@@ -48,7 +48,7 @@ def test_a_writer_on_a_disk_is_replaced_although_nobody_kills_it(tmp_path):
     async def test(cluster):
         async with connected(cluster) as elections:
             poll = await Poll(cluster, elections).opened()
-            writer = poll.members[0]
+            writer = await poll.writer()
             with cluster.node(writer) as node:
                 pids = {row.path: row.pid for row in (*node.processes(), *cluster.host.processes())}
             # Its supervisor stands still too, so that the heartbeat has no effect.
@@ -74,14 +74,15 @@ def test_disks_that_are_all_equally_slow_cause_no_failover(tmp_path, monkeypatch
     async def test(cluster):
         async with connected(cluster) as elections:
             poll = await Poll(cluster, elections).opened()
-            before = await elections.copy(poll.key, poll.members[0])
+            writer = await poll.writer()
+            before = await elections.copy(poll.key, writer)
             switch.symlink_to("crawls")
             try:
                 await poll.vote()
             finally:
                 switch.unlink()
             await poll.check()
-            after = await elections.copy(poll.key, poll.members[0])
+            after = await elections.copy(poll.key, writer)
             assert (after.role, after.epoch) == ("writer", before.epoch)
 
     switch = tmp_path / "disk"

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from ballot.client import RETRYABLE, Elections, new_id
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.topology import MemberList, place
@@ -129,6 +131,11 @@ class Poll:
         copies = await copy_statuses(self.elections, self.key, self.members)
         assert len(copies) == 5 and in_sync(copies), copies
 
+    async def writer(self) -> str:
+        """The node that writes now. On a busy machine, that may not be the first member."""
+        copies = await copy_statuses(self.elections, self.key, self.members)
+        return max((copy.epoch, copy.node) for copy in copies if copy.role == "writer")[1]
+
     # ------------------------------------------------------------ hurting it
 
     def path(self, node: str) -> str:
@@ -136,10 +143,29 @@ class Poll:
         return f"{GROUP}/{slug(self.key)}/copy"
 
     def kill(self, node: str, path: str, sign: int = signal.SIGKILL) -> None:
-        """Send a signal, -9 if nothing else is said, to a process of a node's tree."""
+        """Kill, freeze or wake a process of a node's tree, and wait for the effect.
+
+        The node only asks its zygote for the signal. A ballot could overtake that request.
+        """
         running(self.cluster, node, path)
         with self.cluster.node(node) as handle:
-            handle.kill(path, signal=sign)
+            pid = handle.kill(path, signal=sign)
+
+        def has_arrived() -> bool:
+            try:
+                status = psutil.Process(pid).status()
+            except psutil.NoSuchProcess:
+                return True
+            if sign == signal.SIGKILL:
+                return status == psutil.STATUS_ZOMBIE
+            return (status == psutil.STATUS_STOPPED) == (sign == signal.SIGSTOP)
+
+        eventually(has_arrived, within=SECONDS_MAX, what=f"signal {sign} for {path} on {node}")
+
+    async def kill_writer(self) -> None:
+        """Kill the process of the copy that writes now."""
+        writer = await self.writer()
+        await asyncio.to_thread(self.kill, writer, self.path(writer))
 
     def forget(self, *nodes: str) -> None:
         """These copies lose their RAM: the process is frozen, its folder removed, then it dies."""

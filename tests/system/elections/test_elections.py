@@ -111,7 +111,7 @@ def test_a_writer_that_wakes_after_its_death_was_expected_changes_nothing(
 ) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
-        writer = poll.members[0]
+        writer = await poll.writer()
         await asyncio.to_thread(poll.kill, writer, poll.path(writer), signal.SIGSTOP)
         vote = poll.ballot("ann")
         with suppress(CommandTimeout):  # unless another writer has replaced it already
@@ -133,7 +133,7 @@ def test_elections_continue_while_the_record_store_is_unavailable(cluster: RealC
         with closing(sqlite3.connect(cluster.run_dir / "records.sqlite")) as store:
             store.execute("BEGIN IMMEDIATE")  # nobody else can change anything
             await poll.vote(BALLOTS)
-            await asyncio.to_thread(poll.kill, poll.members[0], poll.path(poll.members[0]))
+            await poll.kill_writer()
             vote = poll.ballot("ann")
             with pytest.raises(CommandTimeout):
                 await elections.command(vote, timeout=4.0)

@@ -48,22 +48,18 @@ def test_elections_continue_while_members_of_etcd_are_killed(
 ) -> None:
     async def test() -> None:
         async with connected(cluster) as elections:
-
-            def kill_writer(poll: Poll) -> None:
-                poll.kill(poll.members[0], poll.path(poll.members[0]))
-
             running, orphaned = [await Poll(cluster, elections).opened() for _ in range(2)]
             await asyncio.to_thread(etcd.kill, 0)
             (warning,) = etcd_warnings(EtcdOptions(endpoints=etcd.endpoints))
             assert etcd.endpoints[0] in warning
-            await asyncio.to_thread(kill_writer, running)
+            await running.kill_writer()
             await running.vote(BALLOTS)
             created = await Poll(cluster, elections).opened()
 
             await asyncio.to_thread(etcd.kill, 1)  # no quorum
             await asyncio.to_thread(running.kill, running.members[1], "manager")
             await running.vote(BALLOTS)
-            await asyncio.to_thread(kill_writer, orphaned)
+            await orphaned.kill_writer()
             vote = orphaned.ballot("ann")
             with pytest.raises(CommandTimeout):
                 await elections.command(vote, timeout=4.0)

@@ -11,6 +11,7 @@ import otp
 import tests.system.odd_workers as odd
 from tests.otp.counters import Add, Counter
 from tests.support.shared_node import Grow
+from tests.system.help import freeze
 
 THREADS = 150
 
@@ -28,7 +29,7 @@ def test_a_server_cannot_switch_off_its_call_timeout(on_shared_node: Grow) -> No
 def test_many_threads_wait_for_a_busy_mailroom(on_shared_node: Grow) -> None:
     """The backlog of its socket is full, so the kernel refuses some of them at first."""
     node = on_shared_node(otp.Supervisor("root", [otp.ChildSpec("counter", Counter)]))
-    node.kill("mailroom", signal=signal.SIGSTOP)
+    freeze(node, "mailroom")
     with ThreadPoolExecutor(THREADS) as threads:
         calls = [threads.submit(node.call, "counter", Add(1), timeout=30) for _ in range(THREADS)]
         with pytest.raises(otp.CallTimeout):
