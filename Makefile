@@ -50,14 +50,17 @@ SOAK_CLASSES ?= 2000
 SOAK_SCRIPTS ?= 200
 # How many random setups of logging it runs with `otp.Executor` and in one process.
 SOAK_LOG_SETUPS ?= 500
+# With STRICT=1, `make soak` fails if it has to skip a chaos run.
+STRICT :=
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
-	test-compat test-previous test-kubernetes record-release \
+	test-compat test-previous test-kubernetes test-changed release-check record-release \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
+# At most 15 targets, so that a newcomer finds the right one. docs/running-tests.md lists the others.
 help:
 	@echo 'Try it'
 	@echo '  make demo           hold an election while some of its processes are killed'
@@ -65,36 +68,21 @@ help:
 	@echo '  make bench          measure speed and memory, and compare with other tools'
 	@echo
 	@echo 'Test a change'
+	@echo '  make test-changed   run the tests that enter the functions you have changed'
 	@echo '  make test           run lint and the quick tests'
-	@echo '  make test-otp       run only the quick tests of otp'
 	@echo '  make test-long      run the slow tests: more faults, rare cases, etcd and browsers'
-	@echo '  make test-compat    check that programs and data of all releases still work (ALL=1: every archive)'
+	@echo '  make test-compat    check that programs and data of all releases still work'
 	@echo '  make test-previous  run the quick tests of the last release on the current code'
 	@echo '  make lint           check style, types and import rules'
 	@echo '  make format         sort imports and format the code'
 	@echo
-	@echo 'Test other installations'
-	@echo '  make test-python    run the quick tests on the Python of conda-forge (VERSION=$(VERSION))'
-	@echo '  make test-next      run the quick tests on Debian testing (needs root and debootstrap)'
-	@echo '  make test-lowest    run the unit tests with the oldest supported dependencies'
-	@echo '  make test-libraries compare workers with plain Python for torch and other libraries'
-	@echo '  make test-otp-only  install otp without ballot, and run the README examples'
-	@echo '  make test-portable  run the demo and the tests on a minimal system (needs root)'
-	@echo '  make test-server    follow the guides on a virtual server with systemd (needs root and QEMU)'
-	@echo '  make test-kubernetes run deploy/kubernetes through rollouts and failures (needs root and QEMU)'
-	@echo
-	@echo 'Search for rare bugs'
-	@echo '  make simulate       simulate replication with network faults and crashes (SEEDS=$(SEEDS))'
-	@echo '  make chaos          inject faults into running clusters for 20 minutes (needs root)'
-	@echo '  make soak           run the random tests with a new seed (SEED=N repeats a run)'
-	@echo
 	@echo 'Maintain the repository'
 	@echo '  make references     regenerate the reference pages from the code'
 	@echo '  make texts          update the translation files from the code'
-	@echo '  make pictures       regenerate the screenshots'
-	@echo '  make upgrade        lock the newest dependencies, then run make test'
-	@echo '  make record-release record the current commit as a release, in tests/compat'
-	@echo '  make clean          remove .venv, build output and caches'
+	@echo '  make release-check  run all checks of a release, or continue them (takes hours, needs root)'
+	@echo '  make clean          remove .venv, build output, caches and the results of release-check'
+	@echo
+	@echo 'docs/running-tests.md lists the other targets.'
 	@echo
 	@echo 'Options, as in: make test JOBS=8'
 	@echo '  JOBS=8              how many tests run at a time'
@@ -161,6 +149,9 @@ lint-to-log:
 test-quick: $(READY)
 	$(PYTEST) -m 'not long' $(ARGS)
 
+test-changed: $(READY)
+	@$(BIN)/python -m tests.changed --jobs $(JOBS) $(ARGS)
+
 test-otp: $(READY)
 	$(PYTEST) -m 'not long' tests/otp tests/conformance tests/system/messages tests/system/processes $(ARGS)
 
@@ -174,6 +165,10 @@ test-compat: $(READY)
 
 test-previous: $(READY)
 	$(BIN)/python -m tests.previous -n $(JOBS) --dist loadgroup $(ARGS)
+
+# With `setpriv`, the check also stops if only make is killed.
+release-check: $(READY)
+	@exec setpriv --pdeathsig TERM $(BIN)/python -m tests.release_check $(ARGS)
 
 record-release: $(READY)
 	$(BIN)/python -m tests.compat.record
@@ -221,7 +216,7 @@ test-kubernetes: $(READY)
 # A failure does not stop the later runs. The chaos run exits with 77 where it is not permitted.
 soak: $(READY)
 	@seed=$(or $(SEED),$$($(BIN)/python -c 'import secrets; print(secrets.randbelow(10**9))')); \
-	echo "seed $$seed"; failed=; \
+	echo "seed $$seed"; failed=; skipped=; \
 	$(PYTEST) -m hypothesis --hypothesis-profile thorough --hypothesis-seed $$seed $(ARGS) \
 		|| failed="$$failed properties"; \
 	$(BIN)/python -m tests.ballot.oracle.random_votes --seed $$seed --votes $(SOAK_VOTES) \
@@ -245,11 +240,13 @@ soak: $(READY)
 		|| failed="$$failed fuzzer"; \
 	$(BIN)/python -m tests.shop --seed $$seed --minutes $(SOAK_MINUTES) || failed="$$failed shop"; \
 	$(BIN)/python -m tests.chaos --seed $$seed --nodes 8 --minutes $(SOAK_MINUTES) $(SOAK_LINKS) \
-		|| [ $$? -eq 77 ] || failed="$$failed chaos"; \
+		|| { [ $$? -eq 77 ] && skipped="$$skipped chaos"; } || failed="$$failed chaos"; \
 	$(BIN)/python -m tests.chaos.durable --seed $$seed --minutes $(SOAK_MINUTES) $(SOAK_LINKS) \
-		|| [ $$? -eq 77 ] || failed="$$failed durable-chaos"; \
+		|| { [ $$? -eq 77 ] && skipped="$$skipped durable-chaos"; } || failed="$$failed durable-chaos"; \
 	echo "failed:$${failed:- nothing}; to repeat this run: make soak SEED=$$seed"; \
-	[ -z "$$failed" ]
+	[ -z "$$skipped" ] || echo "skipped:$$skipped (root or a program is missing; see above)"; \
+	[ -z "$$failed" ] || exit 1; \
+	[ -z "$(STRICT)" ] || [ -z "$$skipped" ] || exit 77
 
 # One file for all supported Pythons: --universal adds markers where versions differ.
 upgrade: $(READY)

@@ -54,7 +54,7 @@ class RequirePromises:
 def _fail(report: pytest.CollectReport | pytest.TestReport) -> None:
     _, _, reason = report.longrepr
     report.outcome = "failed"
-    report.longrepr = f"{reason}\nPROMISES.md lists this test: install what it needs in .ci/run"
+    report.longrepr = f"{reason}\nPROMISES.md lists this test: install what it needs in .ci/install"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

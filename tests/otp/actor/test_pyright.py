@@ -14,11 +14,11 @@ from tests.otp.programs import ROOT
 
 TYPED = Path(__file__).with_name("typed_handles.py")
 PYRIGHT = shutil.which("pyright", path=ROOT / ".venv/node_modules/.bin")
-"""`.ci/run` installs it there. One on the PATH may have another version, or download one."""
+"""`.ci/install` installs it there. One on the PATH may have another version, or download one."""
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.skipif(PYRIGHT is None, reason="pyright is missing: see .ci/run"),
+    pytest.mark.skipif(PYRIGHT is None, reason="pyright is missing: see .ci/install"),
 ]
 
 
