@@ -1,14 +1,15 @@
 """`python -m tests.simulation --seeds N [--seed S] [--trace]`: runs seeds, or traces one.
 
-Each seed draws the number of copies, whether they trim their logs, and the distance between the
-data centres. Elections have `--copies 5 --no-trim`. With `--user shards`, the log is a shard of
-durable actors, which trims unless it is told not to. With `--user sleepers`, it is an election that
-sleeps and wakes.
+Each seed draws the number of copies, whether they trim their logs, the distance between the data
+centres, and whether faults last. Elections have `--copies 5 --no-trim`. With `--user shards`, the
+log is a shard of durable actors, which trims unless it is told not to. With `--user sleepers`, it
+is an election that sleeps and wakes.
 """
 
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 from collections.abc import Callable
 
@@ -35,12 +36,22 @@ def main() -> int:
     parser.add_argument(
         "--far", action=argparse.BooleanOptionalAction, help="whether links are slow, in all seeds"
     )
+    parser.add_argument(
+        "--lasting", action=argparse.BooleanOptionalAction, help="whether faults last, in all seeds"
+    )
     options = parser.parse_args()
     run = USERS[options.user]
+    gc.freeze()  # otherwise each collection looks at all modules again
+    gc.set_threshold(20_000)
     passed = failed = 0
     for seed in range(options.seed, options.seed + options.seeds):
         result = run(
-            seed, copies=options.copies, trims=options.trim, far=options.far, tracing=options.trace
+            seed,
+            copies=options.copies,
+            trims=options.trim,
+            far=options.far,
+            lasting=options.lasting,
+            tracing=options.trace,
         )
         for line in result.trace:
             print(line)

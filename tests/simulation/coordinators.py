@@ -22,6 +22,8 @@ SLOTS = 8
 """As many as with etcd. A Lease has one."""
 STORE_SECONDS = 0.002
 TIMEOUT_SECONDS = 0.1
+SILENCE_SECONDS = 2.0
+"""A node that is cut off from the store gets no refusal, and waits so long."""
 
 Request = ReadRecord | CasRecord | RegisterCopy
 Then = Callable[[Any], None]
@@ -136,13 +138,13 @@ class Coordinators:
 
         def take_effect() -> None:
             outcome = self._transact(transaction)
-            if world.store_down or self._is_lost():
+            if not world.reaches_store(node) or self._is_lost():
                 world.after(back + TIMEOUT_SECONDS, fail)
             else:
                 world.after(back + STORE_SECONDS, partial(answer, outcome))
 
-        if world.store_down:
-            world.after(TIMEOUT_SECONDS, fail)
+        if not world.reaches_store(node):
+            world.after(TIMEOUT_SECONDS if world.store_down else SILENCE_SECONDS, fail)
             return
         there, back = world.network.ask_store(node, "swap" if transaction.swaps else "read")
         world.after(there + STORE_SECONDS, take_effect)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from ballot.cluster.topology import embedded_members
+from otp.replication.messages import Ack, Adopt, Append, FetchChunk, HeartbeatOk, WriterHeartbeat
 
 UNLIMITED = float("inf")
 LOCAL_SECONDS = 0.0005
@@ -59,18 +60,32 @@ class Distance(NamedTuple):
 NEAR = Distance()
 
 
+def lane_of(message: object) -> str:
+    """Returns the connection that `Connections.send` chooses for a message."""
+    match message:
+        case Append(entries=entries) if len(entries) > 1:
+            return "refills"
+        case Adopt() | FetchChunk():
+            return "refills"
+        case Append() | Ack() | WriterHeartbeat() | HeartbeatOk():
+            return "log"
+    return "mailroom"
+
+
 class Network:
     """Computes how long messages travel, and counts them. At `NEAR`, all times are 0."""
 
-    def __init__(self, distance: Distance, seed: int) -> None:
+    def __init__(self, distance: Distance, seed: int, *, has_lanes: bool = False) -> None:
         self.distance = distance
+        self.has_lanes = has_lanes  # otherwise two nodes have a single connection
+        self.store_delays: dict[str, float] = {}  # by node: what a fault adds to its requests
         self.is_far = distance != NEAR
         self.bytes_to: Counter[str] = Counter()  # by node; only those from other data centres
         self.messages: Counter[str] = Counter()  # between data centres, by the name of their type
         self.store_requests: Counter[str] = Counter()  # "read", "swap" and "register"
         self._rng = random.Random(f"network {seed}")  # so that it does not change the schedule
         self._free_at: dict[tuple[str, str], float] = {}  # of the link between two data centres
-        self._arrives_at: dict[tuple[str, str], float] = {}  # the last message between two nodes
+        self._arrives_at: dict[tuple[str, str, str], float] = {}  # the last one on a connection
 
     def reset_counters(self) -> None:
         self.bytes_to.clear()
@@ -87,7 +102,7 @@ class Network:
         return self.distance.round_trip / 2 + self._rng.uniform(-jitter, jitter)
 
     def carry(self, source: str, to: str, message: object, now: float) -> float:
-        """Returns the time until a message has arrived. As in TCP, it overtakes no earlier one."""
+        """Returns the time until a message has arrived. It overtakes none on its connection."""
         if not self.is_far:
             return 0.0
 
@@ -100,9 +115,10 @@ class Network:
             sent_at = max(now, self._free_at.get(link, 0.0)) + size / self.distance.rate
             self._free_at[link] = sent_at
 
-        after_the_last = self._arrives_at.get((source, to), 0.0) + 1e-7
+        connection = source, to, lane_of(message) if self.has_lanes else ""
+        after_the_last = self._arrives_at.get(connection, 0.0) + 1e-7
         arrives_at = max(sent_at + self.one_way(source, to), after_the_last)
-        self._arrives_at[source, to] = arrives_at
+        self._arrives_at[connection] = arrives_at
         return arrives_at - now
 
     def ask_store(self, node: str, kind: str) -> tuple[float, float]:
@@ -112,11 +128,17 @@ class Network:
         to the leader.
         """
         self.store_requests[kind] += 1
-        if not self.is_far:
-            return 0.0, 0.0
+        there = back = 0.0
+        if self.is_far:
+            leader = self.distance.store_leader
+            seconds = self.distance.round_trip + self.one_way(node, leader)
+            seconds += self.one_way(leader, node)
+            seconds += self.distance.store_seconds
+            there = self._rng.uniform(0.0, seconds)
+            back = seconds - there
 
-        leader = self.distance.store_leader
-        seconds = self.distance.round_trip + self.one_way(node, leader) + self.one_way(leader, node)
-        seconds += self.distance.store_seconds
-        before = self._rng.uniform(0.0, seconds)
-        return before, seconds - before
+        if delay := self.store_delays.get(node):
+            share = self._rng.choice((0.0, 1.0, self._rng.random()))
+            there += delay * share
+            back += delay * (1 - share)
+        return there, back

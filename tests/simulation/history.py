@@ -6,6 +6,7 @@ P3  A command has one effect and one answer.
 P4  Followers show committed entries only. Refusals and fresh reads are never stale.
 P5  Without a majority of its copies, the election stops.
 P6  With a majority left, it serves again when the faults end.
+P7  Its copies then become equal, even if no further request arrives.
 """
 
 from __future__ import annotations

@@ -12,24 +12,26 @@ from unittest.mock import patch
 import msgspec
 
 from ballot.cluster.recovery import best_log, record_for_recovery
-from ballot.cluster.topology import MemberList
 from ballot.election.messages import CastBallot, CloseElection, CreateElection, OpenElection
 from ballot.requests import GetOutcome, GetProjection, NodeLog
 from otp.copies.directory import next_step
 from otp.copies.records import check_change
 from otp.replication import local_copy, progress, transfer, writer
-from otp.replication.events import ChangeMembers, HandOverTo, Trim
-from otp.replication.messages import COPY_COUNTS, START, majority
+from otp.replication.events import Trim
+from otp.replication.messages import START, majority
 from tests.ballot import samples
+from tests.simulation.course import Course
 from tests.simulation.distance import Distance
+from tests.simulation.faults import any_host, faults_of, kill, lose
 from tests.simulation.history import Violation
-from tests.simulation.world import CALM, ELECTION, KEY, NODES, Host, Shape, World
+from tests.simulation.world import CALM, ELECTION, KEY, NODES, Shape, World
 
 FAULTS_SECONDS = 6.0
 VOTERS = 12
 LIFE_SECONDS = 21 * 24 * 3600.0  # an election lives so long
 LOST_QUORUM_SHARE = 0.1  # part of the seeds that end with more copies lost than can be borne
 CUT_OFF_SHARE = 0.15  # part of the seeds that end with nodes which stay cut off
+SILENCE_SECONDS = 120.0  # for the copies to become equal; far more than the longest pause
 TRIM_SECONDS = (0.02, 0.1, 0.5)  # mean times after which one of the copies trims its log
 
 
@@ -57,12 +59,15 @@ def run(
     copies: int | str | None = None,
     trims: bool | None = None,
     far: bool | None = None,
+    lasting: bool | None = None,
     tracing: bool = False,
 ) -> Result:
-    """Runs one seed. Unless it is told, it draws the copies, their trimming and their distance."""
+    """Runs one seed. It draws copies, trimming, distance and course, unless it is told."""
     with changed(*changes):
         shape = Shape.drawn(seed, copies, trims)
-        world = World(seed, shape, distance=Distance.drawn(seed, far), tracing=tracing)
+        distance = Distance.drawn(seed, far)
+        course = Course.drawn(seed, lasting)
+        world = World(seed, shape, distance=distance, course=course, tracing=tracing)
         return result_of(seed, world, partial(live, world))
 
 
@@ -75,6 +80,7 @@ def result_of(seed: int, world: World, life: Callable[[], None]) -> Result:
         Change(writer, "UNCOMMITTED_MAX", world.rng.choice((2, 256))),
         *(small_parts() if seed % 2 else ()),
     )
+    world.log(str(world.course))
     if world.network.is_far:
         world.log(str(world.network.distance))
 
@@ -104,8 +110,9 @@ def changed(*changes: Change) -> ExitStack:
 def live(world: World) -> None:
     """Faults. Then the quorum is lost, or some nodes stay cut off, or all is well for 21 days."""
     end = world.rng.random()
-    run_with_faults(world, add_clients)
-    if world.shape.resizes:  # how many copies may be lost depends on a change that is on its way
+    run_with_faults(world, add_clients, vote)
+    # While a log resizes, nobody knows how many copies may be lost. Silence is an end of its own.
+    if world.shape.resizes or world.course.silent:
         calm(world)
     elif end < LOST_QUORUM_SHARE and lose_quorum(world):
         must_not_serve(world)
@@ -160,6 +167,13 @@ def add_clients(world: World) -> None:
         world.paced(rng.uniform(0.5, FAULTS_SECONDS), partial(read_as_seen, world))
 
 
+def vote(world: World, node: str) -> None:
+    """Somebody who has not voted yet casts a ballot."""
+    number = 1_000_000 + next(world.moments)
+    cast = ballot(number, f"voter{number}")
+    world.submit(cast.command_id, cast, node)
+
+
 def read_as_seen(world: World) -> None:
     """Reads from any copy. The reader has seen everything that is committed."""
     world.submit(object(), GetProjection(KEY, "summary", len(world.history)))
@@ -168,10 +182,14 @@ def read_as_seen(world: World) -> None:
 # --- with faults -------------------------------------------------------------------------------
 
 
-def run_with_faults(world: World, add_clients: Callable[[Any], None]) -> None:
-    """Clients make requests while faults happen at random."""
+def run_with_faults(
+    world: World, add_clients: Callable[[Any], None], write: Callable[[Any, str], None]
+) -> None:
+    """Clients make requests while faults happen at random. For `write`, see `faults.Write`."""
     rng = world.rng
-    faults = [*FAULTS, resize, resize] if world.shape.resizes else [*FAULTS]
+    faults = faults_of(world, partial(write, world))
+    if world.course.lasting:  # each move begins an epoch, which repairs what the last one left
+        world.moves = rng.random() < 0.5
     # Swarm testing: a run that has every fault in equal parts never gets far into any of them.
     weights = [2 ** rng.uniform(-3, 3) for _ in faults]
 
@@ -184,11 +202,9 @@ def run_with_faults(world: World, add_clients: Callable[[Any], None]) -> None:
     world.paced(rng.uniform(0.5, 2.5), next_fault)
     add_clients(world)
     world.run(FAULTS_SECONDS * world.pace)
-
-
-def any_host(world: World) -> Host | None:
-    hosts = [host for host in world.hosts.values() if host.alive]
-    return world.rng.choice(hosts) if hosts else None
+    if world.course.silent:
+        converge_in_silence(world)
+    world.moves = True
 
 
 def trim(world: World, seconds: float) -> None:
@@ -200,157 +216,6 @@ def trim(world: World, seconds: float) -> None:
     world.paced(world.rng.expovariate(1 / seconds), partial(trim, world, seconds))
 
 
-def kill(world: World, host: Host | None, what: str) -> None:
-    if host is not None:
-        world.count(what)
-        world.log(f"{host.name} is killed")
-        world.died(host)
-
-
-def crash(world: World) -> None:
-    kill(world, any_host(world), "crash")
-
-
-def writer_crash(world: World) -> None:
-    kill(world, world.writer, "writer crash")
-
-
-def freeze(world: World) -> None:
-    host = world.writer if world.rng.random() < 0.5 else any_host(world)
-    if host is None or host.frozen:
-        return
-    host.frozen = True
-    world.count("freeze")
-    world.log(f"{host.name} is frozen")
-
-    def wake() -> None:
-        host.frozen = False
-        world.log(f"{host.name} wakes")
-        host.drain()
-
-    world.after(world.rng.uniform(0.1, 2.0), wake)
-
-
-def wipe(world: World) -> None:
-    """A node loses its RAM. A majority with the whole log always remains.
-
-    Sometimes the machine was only replaced: its old process goes on beside its successor.
-    """
-    node = world.rng.choice([*world.stores])
-    record = world.record
-    for members in (record.authoritative, record.members):
-        full = world.full_copies(members or ())
-        if record.epoch == 1 or (node in full and len(full) <= majority(len(members or ()))):
-            return
-    zombie = world.rng.random() < 0.4
-    if world.shape.resizes or world.shape.copies < 5:
-        # An old process still acknowledges, so the next members may have fewer copies than they
-        # seem to. Three copies bear that only if it is their only loss, and a single one never.
-        if record.members == (node,) or any(host.alive for host in world.zombies):
-            return
-        whole = {*world.stores, *world.wiped} == {*world.full_copies(NODES)}
-        zombie = zombie and whole and not world.shape.resizes
-    lose(world, node, zombie=zombie)
-
-
-def lose(world: World, node: str, *, zombie: bool) -> None:
-    host = world.hosts.get(node)
-    world.count("wipe")
-    world.log(f"{node} loses its memory{', its process goes on' if zombie else ''}")
-    del world.stores[node]
-    world.wiped.add(node)
-    if host is None:
-        return
-    if zombie:
-        world.zombies.append(host)
-        del world.hosts[node]
-        world.after(world.rng.uniform(0.5, 3.0), lambda: world.died(host))
-        world.start(node)
-    else:
-        world.died(host)
-
-
-def partition(world: World) -> None:
-    """Cuts connections between nodes, each direction separately."""
-    rng = world.rng
-    share = rng.choice((0.2, 0.5))
-    cut = {(a, b) for a in NODES for b in NODES if a != b and rng.random() < share}
-    if rng.random() < 0.4:
-        alone = rng.choice(NODES)
-        cut = {(a, b) for a in NODES for b in NODES if alone in (a, b)}
-    world.count("partition")
-    world.log(f"cut: {sorted(cut)}")
-    world.cut(cut)
-
-    def heal() -> None:
-        if world.conditions is not CALM:  # else the faults have ended already
-            world.blocked -= cut
-
-    world.after(rng.uniform(0.1, 1.5), heal)
-
-
-def store_down(world: World) -> None:
-    def back() -> None:
-        world.store_down = False
-
-    world.store_down = True
-    world.count("store down")
-    world.log("the record store is down")
-    world.after(world.rng.uniform(0.1, 1.5), back)
-
-
-def new_members(world: World) -> None:
-    """Somebody asks for other followers, as many as there are."""
-    host, rng = world.writer, world.rng
-    if host is None:
-        return
-    spare = [node for node in NODES if node not in world.record.members]
-    others = [node for node in world.record.members if node != host.node]
-    if not others:
-        return
-    count = rng.randint(1, min(len(others), len(spare)))
-    kept = rng.sample(others, len(others) - count)
-    members = (host.node, *kept, *rng.sample(spare, count))
-    world.count("new members")
-    world.log(f"new members: {members}")
-    host.arrive(ChangeMembers(members, world.record.ring_version))
-
-
-def resize(world: World) -> None:
-    """The managers want another number of copies."""
-    world.copies = world.rng.choice(COPY_COUNTS)
-    world.log(f"the log shall have {world.copies} copies")
-
-
-def ring_change(world: World) -> None:
-    """Nodes join or leave the ring; at least five remain."""
-    nodes = tuple(sorted(world.rng.sample(NODES, world.rng.randint(5, len(NODES)))))
-    world.count("ring change")
-    world.log(f"the ring is {nodes}")
-    world.change_ring(MemberList(nodes, world.ring.version + 1))
-
-
-def hand_over(world: World) -> None:
-    host = world.writer
-    if host is not None:
-        node = world.rng.choice(NODES)
-        world.count("hand-over")
-        world.log(f"{host.name} shall hand over to {node}")
-        host.arrive(HandOverTo(node))
-
-
-FAULTS: tuple[Callable[[World], None], ...] = (
-    crash,
-    writer_crash,
-    freeze,
-    wipe,
-    partition,
-    store_down,
-    new_members,
-    ring_change,
-    hand_over,
-)
-
 # --- the calm ----------------------------------------------------------------------------------
 
 
@@ -358,6 +223,8 @@ def end_faults(world: World) -> None:
     world.conditions = CALM
     world.blocked.clear()
     world.store_down = False
+    world.without_store.clear()
+    world.network.store_delays.clear()
     world.views = dict.fromkeys(NODES, world.ring)
     for zombie in world.zombies:
         zombie.alive = False
@@ -365,6 +232,18 @@ def end_faults(world: World) -> None:
     for host in [*world.hosts.values()]:
         host.frozen = False
         host.arrive(None)
+
+
+def converge_in_silence(world: World) -> None:
+    """P7: the faults end, and the copies become equal without the help of a request or a move."""
+    end_faults(world)
+    world.moves = False
+    world.give_up()
+    world.count("silence")
+    world.log("the faults end, and the clients give up")
+    if not world.run(SILENCE_SECONDS, until=world.has_converged):
+        raise Violation(f"does not converge in {SILENCE_SECONDS:g} s of silence: {state_of(world)}")
+    world.is_silent = False
 
 
 def calm(world: World, apart: tuple[str, ...] = ()) -> None:
@@ -396,13 +275,9 @@ def settled(world: World, apart: tuple[str, ...]) -> bool:
     """Whether all have answers, and the copies are equal, and there are no others."""
     if not world.is_served(apart) or world.record.status != "active" or world.writer is None:
         return False
-    members = {*world.record.members} - {*apart}
-    if not members <= {*world.stores}:
+    if not world.are_equal({*world.record.members} - {*apart}):
         return False
-    if not apart and not in_place(world):
-        return False
-    states = [world.stores[node].state() for node in members]
-    return all(s.voter and s.last == states[0].last and s.commit == s.last.position for s in states)
+    return bool(apart) or in_place(world)
 
 
 def in_place(world: World) -> bool:

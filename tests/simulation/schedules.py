@@ -18,6 +18,7 @@ from otp.replication.events import (
     CopyDown,
     HandOverTo,
     TakeOverNow,
+    Tick,
     Trim,
 )
 from otp.replication.messages import (
@@ -113,7 +114,7 @@ class Bench(World):
         """Advances the clock and runs the timers of these nodes."""
         self.now += LATER_SECONDS
         for node in sorted({*nodes} & {*self.hosts}):
-            self.hosts[node].tick()
+            self.hosts[node].arrive(Tick())
         self.settle()
 
     def ask(self, request: Any, to: Host | str) -> None:

@@ -11,7 +11,9 @@ from otp.durable.classes import later
 from otp.durable.state import commands, outbox, receipts, table
 from otp.replication.events import HandOverTo
 from tests.simulation import accounts
+from tests.simulation.course import Course
 from tests.simulation.distance import Distance
+from tests.simulation.faults import kill, links_around, new_members
 from tests.simulation.history import Violation
 from tests.simulation.runs import (
     CUT_OFF_SHARE,
@@ -23,10 +25,8 @@ from tests.simulation.runs import (
     calm,
     changed,
     cut_off,
-    kill,
     lose_quorum,
     must_not_serve,
-    new_members,
     old_folder,
     result_of,
     run_with_faults,
@@ -64,12 +64,15 @@ def run(
     copies: int | str | None = None,
     trims: bool | None = None,
     far: bool | None = None,
+    lasting: bool | None = None,
     tracing: bool = False,
 ) -> Result:
-    """Runs one seed. It draws the number of copies and their distance, unless it is told."""
+    """Runs one seed. It draws copies, distance and course, unless it is told."""
     with changed(*changes):
         shape = Shape.drawn(seed, copies, trims is not False)
-        world = ShardWorld(seed, shape, distance=Distance.drawn(seed, far), tracing=tracing)
+        distance = Distance.drawn(seed, far)
+        course = Course.drawn(seed, lasting)
+        world = ShardWorld(seed, shape, distance=distance, course=course, tracing=tracing)
         limits = [Change(module, name, world.rng.choice(values)) for module, name, values in LIMITS]
         if world.shape.trims:
             limits.append(Change(table, "LOG_BYTES_MIN", LOG_BYTES_MIN))
@@ -95,8 +98,9 @@ def surroundings(world: ShardWorld) -> tuple[Change, ...]:
 def live(world: ShardWorld) -> None:
     """Faults. Then the quorum is lost, or some nodes stay cut off, or all is well for 21 days."""
     end = world.rng.random()
-    run_with_faults(world, add_callers)
-    if world.shape.resizes:  # how many copies may be lost depends on a change that is on its way
+    run_with_faults(world, add_callers, deposit)
+    # While a log resizes, nobody knows how many copies may be lost. Silence is an end of its own.
+    if world.shape.resizes or world.course.silent:
         rest(world)
     elif end < LOST_QUORUM_SHARE and lose_quorum(world):
         must_not_serve(world)
@@ -132,6 +136,8 @@ def add_callers(world: ShardWorld) -> None:
 
 
 def call(world: ShardWorld, slow_share: float) -> None:
+    if world.is_silent:
+        return
     rng = world.rng
     key, other = rng.sample(KEYS, 2)
     method = rng.choices([*METHODS], [*METHODS.values()])[0]
@@ -145,6 +151,11 @@ def call(world: ShardWorld, slow_share: float) -> None:
         "forget": {"name": "alarm"},
     }
     world.request(object(), key, method, has_id=rng.random() < 0.4, **arguments.get(method, {}))
+
+
+def deposit(world: ShardWorld, node: str) -> None:
+    key = world.rng.choice(KEYS)
+    world.request(object(), key, "deposit", has_id=True, node=node, amount=1, seconds=0.0)
 
 
 def move(world: ShardWorld) -> None:
@@ -163,7 +174,7 @@ def isolate_writer(world: ShardWorld) -> None:
     """The others replace a writer that has not noticed it when a caller on its node reads."""
     if (writer := world.writer) is None:
         return
-    links = {(a, b) for a in NODES for b in NODES if a != b and writer.node in (a, b)}
+    links = links_around([writer.node])
     world.count("writer isolated")
     world.log(f"{writer.name} is isolated")
     world.cut(links)

@@ -25,10 +25,11 @@ from otp.durable.runner import NoLimits, Runner
 from otp.durable.shard import SLEEP_SECONDS_MAX
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.state.attempt import Attempt
-from otp.replication.events import ReadJournal, Tick
+from otp.replication.events import ReadJournal
 from otp.replication.messages import Entry
 from otp.worker.methods import REQUEST_ID
 from tests.simulation.accounts import GROUP, Account
+from tests.simulation.course import SHORT, Course
 from tests.simulation.distance import NEAR, Distance
 from tests.simulation.history import Violation
 from tests.simulation.shard_history import (
@@ -37,7 +38,7 @@ from tests.simulation.shard_history import (
     Request,
     ShardHistory,
 )
-from tests.simulation.world import CALM, KEY, NODES, Host, Shape, World
+from tests.simulation.world import CALM, KEY, NEVER, NODES, Host, Shape, World
 
 KEYS = ("ann", "bob", "cy")
 BUSY_NODES = NODES[::4]
@@ -45,8 +46,6 @@ BUSY_NODES = NODES[::4]
 FIRST_DAY = 1.8e9
 """The time of day at which a run begins."""
 FOLLOWER_AHEAD_SECONDS = 3 * 24 * 3600.0
-STEP_SECONDS = 0.001
-"""The shortest time between two ticks."""
 SPINS_MAX = 10
 """Steps in a row that change nothing, and ask for the next one at once."""
 SOON_SECONDS = 3600.0
@@ -54,7 +53,6 @@ SOON_SECONDS = 3600.0
 BUG_SHARES = (0.0, 0.2, 0.5)
 """Each seed draws how many deferred calls raise an exception, until the calm."""
 CRASH = Reason("crash", "killed")
-NEVER = float("inf")
 
 Then = Callable[[Answer | None], None]
 """Gets the answer to a call, or None if nobody knows whether it has run."""
@@ -71,8 +69,7 @@ class ShardHost(Host):
     copy: ShardCopy
 
     def new_copy(self) -> ShardCopy:
-        self.tick_at, self._busy_until = NEVER, 0.0
-        self._timer: object = None
+        self._busy_until = 0.0
         self._mailbox: list[Callable[[], object]] = []
         self._progress: tuple[object, ...] = ()
         self._spins = 0
@@ -121,17 +118,6 @@ class ShardHost(Host):
         else:
             action()
 
-    def _tick_after(self, seconds: float) -> None:
-        at = self.clock() + max(seconds, STEP_SECONDS)
-        if at < self.tick_at:
-            self.tick_at, self._timer = at, object()
-            self.world.at(at, partial(self._wake, self._timer))
-
-    def _wake(self, timer: object) -> None:
-        if timer is self._timer:
-            self.tick_at = NEVER
-            self.arrive(Tick())
-
     # --- steps ---------------------------------------------------------------------------------
 
     def post(self, action: Callable[[], object]) -> None:
@@ -161,7 +147,8 @@ class ShardHost(Host):
 
     def _after_step(self) -> None:
         copy, history = self.copy, self.world.history
-        seconds = copy.tick_seconds * self.world.pace if copy.busy else NEVER
+        pace = 1.0 if self.world.course.exact else self.world.pace
+        seconds = copy.tick_seconds * pace if copy.busy else NEVER
         self._check_progress(is_hurried=not seconds)
         for later in copy.due_calls(self.time()):
             history.calls_later(later, self.name)
@@ -364,11 +351,17 @@ class ShardWorld(World):
     running: ShardHost
 
     def __init__(
-        self, seed: int, shape: Shape, *, distance: Distance = NEAR, tracing: bool = False
+        self,
+        seed: int,
+        shape: Shape,
+        *,
+        distance: Distance = NEAR,
+        course: Course = SHORT,
+        tracing: bool = False,
     ) -> None:
         clocks = random.Random(f"clocks {seed}")
         self.skews = {node: clocks.uniform(0.0, SKEW_SECONDS_MAX) for node in NODES}
-        super().__init__(seed, shape, distance=distance, tracing=tracing)
+        super().__init__(seed, shape, distance=distance, course=course, tracing=tracing)
         self.history = ShardHistory()
         self.fronts = {node: Front(self, node) for node in NODES}
         self.travelling = 0  # batches on their way
@@ -380,11 +373,6 @@ class ShardWorld(World):
     def time(self) -> float:
         """Returns the time of day for the method that runs."""
         return self.running.time()
-
-    def skip(self, seconds: float) -> None:
-        super().skip(seconds)
-        for host in self.hosts.values():
-            host.tick_at += seconds
 
     def died(self, host: Host, *, restarts: bool = True) -> None:
         super().died(host, restarts=restarts)
@@ -420,6 +408,8 @@ class ShardWorld(World):
         self._attempt(name, request, node)
 
     def _attempt(self, name: object, request: Request, node: str = "") -> None:
+        if name not in self.waiting:
+            return
         fields = {"type": request.method, **request.arguments}
         if request.method != "read":
             fields["id"] = request.id
@@ -442,7 +432,7 @@ class ShardWorld(World):
         if request.has_request_id and (answer is None or forgets):
             self.after(self.rng.uniform(0.01, 0.5), partial(self._attempt, name, request))
         else:
-            del self.waiting[name]
+            self.waiting.pop(name, None)
 
     def perhaps_raise(self) -> None:
         if self.conditions is not CALM and self._bugs.random() < self._bug_share:
@@ -482,6 +472,12 @@ class ShardWorld(World):
 
     def probe(self, id: object) -> None:
         self.request(id, KEYS[0], "deposit", has_id=True, amount=1, seconds=0.0)
+
+    def give_up(self) -> None:
+        """The fronts forget their calls, too. Only deferred calls and timers go on."""
+        super().give_up()
+        for front in [*self.fronts.values()]:
+            front.crash()
 
     def is_served(self, apart: tuple[str, ...]) -> bool:
         self.retry_failed(apart)

@@ -10,7 +10,8 @@ from ballot.election import messages as m
 from ballot.requests import GetOutcome
 from otp.replication.messages import START
 from tests.ballot import samples
-from tests.simulation import runs
+from tests.simulation import faults, runs
+from tests.simulation.course import Course
 from tests.simulation.distance import Distance
 from tests.simulation.history import Violation
 from tests.simulation.runs import Change, Result, ballot, command
@@ -33,21 +34,33 @@ def run(
     changes: tuple[Change, ...] = (),
     *,
     far: bool | None = None,
+    lasting: bool | None = None,
     tracing: bool = False,
     **_: object,
 ) -> Result:
     """Runs one seed. An election has five copies that are never trimmed."""
     short = Change(sleep_scheduler, "PAUSE_SECONDS_MIN", 0.05), Change(runs, "FAULTS_SECONDS", 8.0)
     with runs.changed(*short, *changes):
-        world = SleepWorld(seed, distance=Distance.drawn(seed, far), tracing=tracing)
+        distance = Distance.drawn(seed, far)
+        course = Course.drawn(seed, lasting)
+        world = SleepWorld(seed, distance=distance, course=course, tracing=tracing)
         return runs.result_of(seed, world, partial(live, world))
 
 
 def live(world: SleepWorld) -> None:
     """Faults. Then the election must come to rest, be read, and outlive the loss of copies."""
-    runs.run_with_faults(world, add_clients)
+    runs.run_with_faults(world, add_clients, runs.vote)
     runs.end_faults(world)
+    if not world.history.election.version:  # its creator may have given up
+        world.submit(CREATION.command_id, CREATION)
     record = come_to_rest(world)
+    if not world.course.silent:  # that is an end of its own
+        disturb_the_sleep(world, record)
+    world.history.check_order()
+
+
+def disturb_the_sleep(world: SleepWorld, record: object) -> None:
+    """Readers come, copies and journals are lost, the ring changes, and the power fails."""
     for repeated_or_refused in (CREATION, ballot(1 << 20, "late")):
         world.submit(repeated_or_refused.command_id, repeated_or_refused)
     world.probe("read")
@@ -55,33 +68,32 @@ def live(world: SleepWorld) -> None:
     if come_to_rest(world) != record:
         raise Violation(f"readers have changed {record} to {world.record}")
     for node in world.rng.sample(world.record.members, world.rng.randint(1, 5)):
-        runs.lose(world, node, zombie=False)
+        faults.lose(world, node, zombie=False)
     last = world.record.asleep
     come_to_rest(world)
     if world.record.asleep != last:
         raise Violation("the journals have not refilled the copies")
     for node in world.rng.sample(world.record.members, 2):
-        runs.lose(world, node, zombie=False)
+        faults.lose(world, node, zombie=False)
         del world.journals[node][world.rng.randrange(len(world.journals[node])) :]
     come_to_rest(world)
-    runs.ring_change(world)
+    faults.ring_change(world)
     runs.end_faults(world)
     come_to_rest(world)
     wake_after_a_power_failure(world)
-    world.history.check_order()
 
 
 def wake_after_a_power_failure(world: SleepWorld) -> None:
     """S6: a command, a move or a copy wants to wake it before the managers have refilled it."""
     members, cause = world.record.members, world.rng.choice(("command", "move", "copy"))
     for node in members:
-        runs.lose(world, node, zombie=False)
+        faults.lose(world, node, zombie=False)
     world.checks = False
     if cause == "command":
         opening = command(m.OpenElection, 1 << 21)
         world.submit(opening.command_id, opening)
     elif cause == "move":
-        runs.ring_change(world)
+        faults.ring_change(world)
         runs.end_faults(world)
     else:  # it has lost its journal, and cannot reach the others for a while
         del world.journals[members[0]][:]
@@ -101,7 +113,7 @@ def add_clients(world: SleepWorld) -> None:
     def officer(last: bytes) -> None:
         status = world.history.election.status
         rests = status == "voided" and (world.conditions is CALM or rng.random() > opens)
-        if last not in world.waiting and status in NEXT and not rests:
+        if last not in world.waiting and status in NEXT and not rests and not world.is_silent:
             certifies = status == "closed" and rng.random() < 0.1
             next_one = command(m.ValidateElection if certifies else NEXT[status], next(numbers))
             world.submit(last := next_one.command_id, next_one)
@@ -109,7 +121,7 @@ def add_clients(world: SleepWorld) -> None:
 
     def read_soon(version: int) -> None:
         """Reads right after a change, when some nodes do not know of it."""
-        if world.history.election.version != version:
+        if world.history.election.version != version and not world.is_silent:
             world.probe(object())
         if world.conditions is not CALM:
             world.paced(OFFICER_SECONDS, partial(read_soon, world.history.election.version))

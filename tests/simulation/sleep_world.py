@@ -29,6 +29,7 @@ from otp.copies.records import check_change
 from otp.replication.events import RecordRead
 from otp.replication.messages import EntryId, Record, holders, majority
 from otp.replication.takeover import woken
+from tests.simulation.course import SHORT, Course
 from tests.simulation.distance import NEAR, Distance
 from tests.simulation.history import Violation
 from tests.simulation.memory import MemoryStore
@@ -84,7 +85,7 @@ class SleepHost(Host):
         """Asks a node, or the `STORE`. The answer is computed some time before it arrives."""
         rng, network = self.world.rng, self.world.network
         if node == STORE:
-            off = self.world.store_down
+            off = not self.world.reaches_store(self.node)
             there, back = network.ask_store(self.node, "read")
         else:
             off = node != self.node and self.world.is_cut(self.node, node)
@@ -190,14 +191,16 @@ class SleepWorld(World):
     host_class = SleepHost
     calm_seconds = 30.0
 
-    def __init__(self, seed: int, *, distance: Distance = NEAR, tracing: bool = False) -> None:
+    def __init__(
+        self, seed: int, *, distance: Distance = NEAR, course: Course = SHORT, tracing: bool = False
+    ) -> None:
         self.marks: dict[MemoryStore, EntryId] = {}
         self.needs: dict[MemoryStore, int] = {}  # the entries that were committed before a copy
         self.running: Host | None = None
         self.slept_in = 0  # the epoch of the last sleep
         self.summary = ""  # that of the last sleep, which a wake keeps
         self.checks = True  # False: the managers are busy with other sleepers
-        super().__init__(seed, distance=distance, tracing=tracing)
+        super().__init__(seed, distance=distance, course=course, tracing=tracing)
         self.managers = {node: SleepManager(self, node) for node in NODES}
         self.after(JOURNAL_SECONDS, self.save_journals)
 
@@ -227,8 +230,8 @@ class SleepWorld(World):
                 self.journals[node] = store.entries[:commit]
 
     def scan(self) -> None:
-        if not self.store_down:
-            for manager in self.managers.values():
+        for node, manager in self.managers.items():
+            if self.reaches_store(node):
                 manager.learn()
                 manager.care()
         if self.record.asleep is None:
@@ -237,6 +240,15 @@ class SleepWorld(World):
         self.after(SCAN_SECONDS, self.scan)
         for node in sorted({*self.stores} - holders(self.record)):
             self.start_missing(node)
+
+    def has_converged(self) -> bool:
+        """The copies of a log that sleeps need no process, and no commit position."""
+        end = self.record.asleep
+        if end is None:
+            return super().has_converged()
+        full = self.full_copies(self.record.members)
+        at_the_end = [node for node in full if self.stores[node].state().last == end]
+        return len(at_the_end) == len(self.record.members)
 
     def run_in(self, host: Host, action: Callable[[], None]) -> None:
         self.running = host

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 
 import pytest
@@ -192,15 +191,10 @@ def test_seeds_draw_all_distances() -> None:
     assert drawn == {NEAR.round_trip, *ROUND_TRIPS}
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(1), pytest.param(range(1, 16), marks=pytest.mark.long)], ids=["quick", "long"]
-)
 @pytest.mark.parametrize("user", USERS)
-def test_every_guarantee_holds_at_a_distance(user: str, seeds: range) -> None:
-    seen: Counter[str] = Counter()
-    for seed in seeds:
-        result = USERS[user](seed, far=True)
-        assert result.problem is None, f"--user {user} --seed {seed} --far: {result.problem}"
-        seen.update(result.counts)
+def test_every_guarantee_holds_at_a_distance(user: str) -> None:
+    """`make simulate` runs many more: two of five seeds are far."""
+    result = USERS[user](0, far=True, lasting=False)
 
-    assert seen["answer Recorded"] or seen["answered deposit"]
+    assert result.problem is None, f"--user {user} --far --no-lasting: {result.problem}"
+    assert {"answer Recorded", "answered deposit"} & {*result.counts}

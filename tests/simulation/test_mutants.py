@@ -31,7 +31,10 @@ def test_each_broken_rule_is_detected(name: str) -> None:
             play(KILLERS[name], MUTANTS[name])
     else:
         seeds = range(SEEDS_MAX)
-        runs = (run(seed, MUTANTS[name], copies=5, trims=False, far=False) for seed in seeds)
+        runs = (
+            run(seed, MUTANTS[name], copies=5, trims=False, far=False, lasting=False)
+            for seed in seeds
+        )
         assert any(result.problem for result in runs)
 
 

@@ -193,5 +193,5 @@ def test_each_broken_rule_of_the_queue_is_detected(
     owner: Any, name: str, mutate: Callable[[Any], Any], problem: str
 ) -> None:
     change = Change(owner, name, mutate(getattr(owner, name)))
-    results = (run(seed, (change,), copies=5, far=True) for seed in range(50))
+    results = (run(seed, (change,), copies=5, far=True, lasting=False) for seed in range(50))
     assert problem in next(result.problem for result in results if result.problem)

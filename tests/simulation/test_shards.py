@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
 
 from tests.simulation.shard_mutants import MUTANTS
@@ -54,19 +52,28 @@ QUICK = {
 """Those that almost every seed detects."""
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.long)], ids=["quick", "long"]
-)
-@pytest.mark.parametrize("copies", [1, 3, 5, CHANGING])
-def test_every_guarantee_holds_for_shards(copies: int | str, seeds: range) -> None:
-    seen: Counter[str] = Counter()
+def missing_events(copies: int | str, events: tuple[str, ...], seeds: range) -> set[str]:
+    """Runs seeds until all events have happened. `make simulate` runs many more."""
+    missing = {*events}
     for seed in seeds:
-        result = run(seed, copies=copies, far=False)
-        replay = f"--user shards --seed {seed} --copies {copies} --no-far --trace"
+        result = run(seed, copies=copies, far=False, lasting=False)
+        replay = f"--user shards --seed {seed} --copies {copies} --no-far --no-lasting --trace"
         assert result.problem is None, f"{replay}: {result.problem}"
-        seen.update(result.counts)
-    rare = (*FAULTS, *(MOVES if copies in (3, 5) else ())) if seeds.start else ()
-    assert [event for event in (*EVENTS, *rare) if not seen[event]] == []
+        missing -= {*result.counts}
+        if not missing:
+            break
+    return missing
+
+
+@pytest.mark.parametrize("copies", [1, 3, 5, CHANGING])
+def test_every_guarantee_holds_for_shards(copies: int | str) -> None:
+    assert missing_events(copies, EVENTS, range(1)) == set()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("copies", "events"), [(1, FAULTS), (3, FAULTS + MOVES)], ids=["1", "3"])
+def test_each_fault_happens(copies: int, events: tuple[str, ...]) -> None:
+    assert missing_events(copies, events, range(1, 40)) == set()
 
 
 @pytest.mark.long
@@ -81,7 +88,9 @@ def test_a_seed_reproduces_its_run() -> None:
 )
 def test_each_broken_rule_is_detected(name: str) -> None:
     seeds = sorted(range(SEEDS_MAX), key=lambda seed: seed != FIRST_SEEDS.get(name))
-    problems = (run(seed, MUTANTS[name], copies=3, far=False).problem for seed in seeds)
+    problems = (
+        run(seed, MUTANTS[name], copies=3, far=False, lasting=False).problem for seed in seeds
+    )
     assert next(filter(None, problems), "").startswith("Violation")
 
 

@@ -67,8 +67,8 @@ TRIMMED_EVENTS = {
 def test_every_guarantee_holds(seeds: Sequence[int], events: Sequence[str]) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds:
-        result = run(seed, copies=5, trims=False, far=False)
-        replay = f"--seed {seed} --copies 5 --no-trim --no-far --trace"
+        result = run(seed, copies=5, trims=False, far=False, lasting=False)
+        replay = f"--seed {seed} --copies 5 --no-trim --no-far --no-lasting --trace"
         assert result.problem is None, f"{replay}: {result.problem}"
         seen.update(result.counts)
     assert [event for event in events if not seen[event]] == []
@@ -76,21 +76,20 @@ def test_every_guarantee_holds(seeds: Sequence[int], events: Sequence[str]) -> N
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(2, 50), marks=pytest.mark.long)], ids=["quick", "long"]
+    "is_thorough", [False, pytest.param(True, marks=pytest.mark.long)], ids=["quick", "long"]
 )
 @pytest.mark.parametrize("copies", [1, 3, 5, CHANGING])
-def test_every_guarantee_holds_for_trimmed_logs(copies: int | str, seeds: range) -> None:
-    seen: Counter[str] = Counter()
-    for seed in range(seeds.start, 50):
-        if seed not in seeds and seen["writer crash"]:
-            break  # a few seeds may draw none, and each change of a timer changes what they draw
-        result = run(seed, copies=copies, trims=True, far=False)
-        replay = f"--seed {seed} --copies {copies} --trim --no-far --trace"
+def test_every_guarantee_holds_for_trimmed_logs(copies: int | str, is_thorough: bool) -> None:
+    """Runs seeds until all events have happened. `make simulate` runs many more."""
+    missing = {"answer Recorded", "writer crash", *(TRIMMED_EVENTS[copies] if is_thorough else ())}
+    for seed in range(50):
+        result = run(seed, copies=copies, trims=True, far=False, lasting=False)
+        replay = f"--seed {seed} --copies {copies} --trim --no-far --no-lasting --trace"
         assert result.problem is None, f"{replay}: {result.problem}"
-        seen.update(result.counts)
-    rare = ("writer crash", *TRIMMED_EVENTS[copies]) if seeds.start else ()
-    assert [event for event in ("answer Recorded", *rare) if not seen[event]] == []
-    assert seen["crash"] + seen["writer crash"]
+        missing -= {*result.counts}
+        if seed and not missing:
+            break
+    assert missing == set()
 
 
 def test_seeds_draw_all_kinds_of_logs() -> None:

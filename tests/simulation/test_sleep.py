@@ -71,8 +71,10 @@ MUTANTS = {
 def test_sleep_keeps_every_guarantee(seeds: range, events: tuple[str, ...]) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds:
-        result = run(seed, far=False)
-        assert result.problem is None, f"--user sleepers --seed {seed} --no-far: {result.problem}"
+        result = run(seed, far=False, lasting=False)
+        assert result.problem is None, (
+            f"--user sleepers --seed {seed} --no-far --no-lasting: {result.problem}"
+        )
         seen.update(result.counts)
     assert [event for event in events if not seen[event]] == []
 
@@ -81,4 +83,6 @@ def test_sleep_keeps_every_guarantee(seeds: range, events: tuple[str, ...]) -> N
 @pytest.mark.parametrize("name", MUTANTS)
 @pytest.mark.very_long
 def test_each_broken_rule_of_sleep_is_detected(name: str) -> None:
-    assert any(run(seed, (MUTANTS[name],), far=False).problem for seed in range(SEEDS_MAX))
+    assert any(
+        run(seed, (MUTANTS[name],), far=False, lasting=False).problem for seed in range(SEEDS_MAX)
+    )

@@ -12,7 +12,7 @@ from otp.replication.local_copy import wire_bytes
 from otp.replication.messages import Adopt, AnyCopyMessage, Batch, Join, PreVote, batch
 from tests.simulation.costs import SECONDS_MAX
 from tests.simulation.distance import NEAR, Distance
-from tests.simulation.runs import kill, lose
+from tests.simulation.faults import kill, lose
 from tests.simulation.world import CALM, Host, Shape, World
 
 MBIT = 125_000.0

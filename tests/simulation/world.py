@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 import itertools
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, cast
 
@@ -45,6 +45,7 @@ from otp.replication.events import (
     CopyDown,
     GetRecord,
     HandOverTo,
+    NodeChanged,
     ReadJournal,
     RecordRead,
     Registered,
@@ -55,6 +56,7 @@ from otp.replication.events import (
     SwapRecord,
     Tick,
     Watch,
+    WatchNode,
 )
 from otp.replication.messages import (
     COPY_COUNTS,
@@ -66,9 +68,11 @@ from otp.replication.messages import (
     holders,
 )
 from tests.simulation.coordinators import Coordinators
+from tests.simulation.course import LASTING_PACE, SHORT, Course
 from tests.simulation.distance import NEAR, Distance, Network
 from tests.simulation.history import History, Violation
 from tests.simulation.memory import Fenced, MemoryStore, WholeLog, journal_part
+from tests.simulation.watchdog import clock_must_advance
 
 if TYPE_CHECKING:
     from otp.copies.store import Store
@@ -78,6 +82,12 @@ OFFICERS = Officers("secret")
 NODES = embedded_members().nodes
 MEMBERS = place(embedded_members(), KEY)
 TICK_SECONDS = 0.04
+"""The interval of an election's timer, unless the course is exact."""
+STEP_SECONDS = 0.001
+"""The shortest time between two ticks."""
+NEVER = float("inf")
+NOTICE_SECONDS = 0.4
+"""A node notices within this time that another one is unreachable, or is back."""
 SCAN_SECONDS = 0.5
 """The interval in which nodes start the copies that they lack, and dismiss those of no use."""
 HOPS_MAX = 8
@@ -103,7 +113,16 @@ class Conditions(NamedTuple):
     fault_every: float
 
     @classmethod
-    def drawn(cls, rng: random.Random) -> Conditions:
+    def drawn(cls, rng: random.Random, *, lasting: bool) -> Conditions:
+        if lasting:  # a long fault shows little if other faults end each epoch before it does
+            return cls(
+                loss=rng.choice((0.0, 0.0, 0.02, 0.1)),
+                repeat=rng.choice((0.0, 0.0, 0.1)),
+                delay=rng.choice((0.001, 0.005, 0.03)),
+                stale=rng.choice((0.0, 0.0, 0.01)),
+                kill=rng.choice((0.0, 0.0, 0.0005)),
+                fault_every=rng.choice((0.4, 0.8, 1.5)),
+            )
         return cls(
             loss=rng.choice((0.0, 0.02, 0.1, 0.3)),
             repeat=rng.choice((0.0, 0.1, 0.5)),
@@ -170,7 +189,10 @@ class Host:
         self.watched: Host | None = None
         self.served = 0  # the last epoch in which this process was the writer
         self.asked: list[object] = []  # requests that are on their way to the record store or back
-        self._draining = self._ticking = False
+        self.lost_nodes: set[str] | None = None  # those that it knows of, once it watches nodes
+        self.tick_at = NEVER
+        self._timer: object = None
+        self._draining = False
         self._sent: Entry | None = None  # the last one
         self.copy = self.new_copy()
         self.arrive(None)
@@ -210,13 +232,45 @@ class Host:
         if self.frozen or not self.alive:
             return
         self.world.run_in(self, partial(self.copy.step, self.world.now))
-        if self.alive and self.copy.busy and not self._ticking:
-            self._ticking = True
-            self.world.paced(TICK_SECONDS, self.tick)
+        if not self.alive or not self.copy.busy:
+            return
+        if self.world.course.exact:
+            self._tick_after(self.copy.tick_seconds)
+        else:
+            self._tick_after(TICK_SECONDS * self.world.pace)
 
-    def tick(self) -> None:
-        self._ticking = False
-        self.arrive(Tick())
+    def clock(self) -> float:
+        return self.world.now
+
+    def _tick_after(self, seconds: float) -> None:
+        """Sets the timer, unless it ends earlier."""
+        at = self.clock() + max(seconds, STEP_SECONDS)
+        if at < self.tick_at:
+            self.tick_at, self._timer = at, object()
+            self.world.at(at, partial(self._wake, self._timer))
+
+    def _wake(self, timer: object) -> None:
+        if timer is self._timer:
+            self.tick_at = NEVER
+            self.arrive(Tick())
+
+    def _watch_node(self, node: str) -> None:
+        """From now on, the process hears of all nodes. It hears again if this one is lost."""
+        if self.lost_nodes is None:
+            self.lost_nodes = set()
+            self.world.after(NOTICE_SECONDS / 10, self._notice_nodes)
+        elif self.world.is_cut(self.node, node):
+            self.lost_nodes.discard(node)
+
+    def _notice_nodes(self) -> None:
+        if not self.alive:
+            return
+        self.world.after(NOTICE_SECONDS, self._notice_nodes)
+        lost = {node for node in NODES if self.world.is_cut(self.node, node)}
+        for node in sorted(lost.symmetric_difference(self.lost_nodes or ())):
+            self.world.count("node lost" if node in lost else "node back")
+            self.arrive(NodeChanged(node, unreachable=node in lost))
+        self.lost_nodes = lost
 
     # --- the store, whose process may be killed before each change -------------------------------
 
@@ -237,6 +291,7 @@ class Host:
         if save.first is not None and save.first.position > self.store.state().last.position:
             self.world.count(f"{self.copy.role if save.voter else 'empty copy'} begins later")
         self.store.apply(save)
+        self.world.check_incarnation(self, save.incarnation)
         self.world.saved.update((entry.hash, entry) for entry in save.entries)
 
     # --- see `CopyHost` -------------------------------------------------------------------------
@@ -262,6 +317,8 @@ class Host:
                 self.world.swap(self, expected, record)
             case Watch(node):
                 self.world.watch(self, node)
+            case WatchNode(node) if self.world.course.exact:
+                self._watch_node(node)
             case StartCopies(nodes):
                 for node in nodes:
                     way = self.world.network.one_way(self.node, node)
@@ -306,10 +363,12 @@ class World:
         shape: Shape = ELECTION,
         *,
         distance: Distance = NEAR,
+        course: Course = SHORT,
         tracing: bool = False,
     ) -> None:
-        self.network = Network(distance, seed)
-        self.pace = distance.pace
+        self.network = Network(distance, seed, has_lanes=course.exact)
+        self.course = course
+        self.pace = max(distance.pace, LASTING_PACE) if course.lasting else distance.pace
         self.shape = shape
         self.copies = shape.copies  # how many the managers want
         self.rng = random.Random(seed)
@@ -318,16 +377,20 @@ class World:
         self.now = 0.0
         self.trace: list[str] = []
         self.history = History()
-        self.conditions = Conditions.drawn(self.rng)
+        self.conditions = Conditions.drawn(self.rng, lasting=course.lasting)
         self.record = Record(1, MEMBERS[0], MEMBERS[: self.copies], "pending", None, 1, "creator")
         self.ring = embedded_members()
         self.views = dict.fromkeys(NODES, self.ring)  # a node may have an old list of the nodes
         self.store_down = False
+        self.without_store: set[str] = set()  # nodes that are cut off from it
+        self.moves = True  # whether the managers move the log to its right nodes
+        self.is_silent = False  # whether the clients have given up
         self.record_key = KEY  # worlds that share their coordinators need different ones
         self.coordinators = Coordinators(self)
         self.coordinators.logs[KEY] = self
         self.blocked: set[tuple[str, str]] = set()
         self.stores: dict[str, MemoryStore] = {}
+        self.lives: dict[tuple[str, int], MemoryStore] = {}  # by node and incarnation
         self.saved: dict[bytes, Entry] = {}  # by hash: all entries that any copy ever had
         self.outdated: MemoryStore | None = None  # a copy with ballots that were given up
         self.journals: dict[str, list[Entry]] = {}
@@ -369,15 +432,18 @@ class World:
             raise Violation(f"{busy} cause load while the log is idle")
         self._events = [(at + seconds, serial, action) for at, serial, action in self._events]
         self.now += seconds
+        for host in self.hosts.values():
+            host.tick_at += seconds
 
     def run(self, seconds: float, *, until: Callable[[], bool] | None = None) -> bool:
         """Advances the clock. Returns True as soon as `until` does."""
         end = self.now + seconds
-        while self._events and self._events[0][0] <= end:
-            self.now, _, action = heapq.heappop(self._events)
-            action()
-            if until is not None and until():
-                return True
+        with clock_must_advance(lambda: self.now):
+            while self._events and self._events[0][0] <= end:
+                self.now, _, action = heapq.heappop(self._events)
+                action()
+                if until is not None and until():
+                    return True
         self.now = end
         return False
 
@@ -390,6 +456,16 @@ class World:
         host = self.host_class(self, node, self.stores[node], next(self._serial))
         self.hosts[node] = host
         self.log(f"{host.name} starts")
+        if self.course.exact and self.reaches_store(node) and self.rng.random() < 0.3:
+            # Its manager asks it to check the record. That answer may overtake its registration.
+            self.after(self.rng.uniform(0.0, 0.02), partial(self.read_record, host))
+
+    def check_incarnation(self, host: Host, incarnation: int) -> None:
+        """R8: otherwise a writer takes an empty copy for the one that has acknowledged entries."""
+        if not incarnation:
+            return
+        if self.lives.setdefault((host.node, incarnation), host.store) is not host.store:
+            raise Violation(f"two lives of the copy on {host.node} save incarnation {incarnation}")
 
     def new_store(self, node: str) -> MemoryStore:
         return MemoryStore()
@@ -404,12 +480,14 @@ class World:
         if self.store_down:
             return
         for node in NODES:
+            if node in self.without_store:
+                continue
             if node in holders(self.record):
                 self.start_missing(node)
             if node in self.hosts and (self.record.recovered or node not in holders(self.record)):
                 self.hosts[node].arrive(RecordRead(self.record))
         writer = self.hosts.get(self.record.writer)
-        if writer is not None:
+        if writer is not None and self.moves:
             self.move(writer)
 
     def move(self, writer: Host) -> None:
@@ -565,6 +643,9 @@ class World:
 
     # --- the record ----------------------------------------------------------------------------
 
+    def reaches_store(self, node: str) -> bool:
+        return not self.store_down and node not in self.without_store
+
     def read_record(self, host: Host) -> None:
         self._ask_store(host, ReadRecord(self.record_key), RecordRead)
 
@@ -601,8 +682,8 @@ class World:
         return self.record == expected
 
     def _ask_store(self, host: Host, request: Any, as_input: Callable[[Any], object]) -> None:
-        """Lets a request take effect, perhaps twice. Only a far store has queues, as etcd has."""
-        if self.network.is_far:
+        """Lets a request take effect, perhaps twice. A store that can be slow has queues."""
+        if self.network.is_far or self.course.lasting:
             self._ask_coordinator(host, request, as_input)
             return
         if self.store_down:
@@ -668,6 +749,28 @@ class World:
     def probe(self, id: object) -> None:
         """Makes a request that only a writer with a quorum can answer."""
         self.submit(id, GetOutcome(KEY))
+
+    def give_up(self) -> None:
+        """The clients repeat none of their requests."""
+        self.is_silent = True
+        self.waiting.clear()
+
+    def are_equal(self, nodes: Collection[str]) -> bool:
+        """Whether these nodes have the same whole log, and know that it is committed."""
+        if not all(node in self.stores for node in nodes):
+            return False
+        states = [self.stores[node].state() for node in nodes]
+        last = states[0].last
+        return all(s.voter and s.last == last and s.commit == last.position for s in states)
+
+    def has_converged(self) -> bool:
+        """Whether the writer of the record serves, and all members are equal and idle."""
+        record = self.record
+        hosts = [self.hosts.get(node) for node in record.members]
+        if record.status != "active" or any(host is None or host.copy.busy for host in hosts):
+            return False
+        writer = self.hosts[record.writer]
+        return writer.serving and writer.served == record.epoch and self.are_equal(record.members)
 
     def is_served(self, apart: tuple[str, ...]) -> bool:
         """Whether the clients wait for nothing. The nodes `apart` are cut off."""

@@ -6,6 +6,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -150,6 +151,42 @@ def test_only_what_a_node_has_noticed_is_read_again(
     assert noticed(1) == Changes(2, [(KEY, ACTIVE)], members)
     assert one.handle_call(CasRecord("b", None, FIRST), nobody) == (True, FIRST)
     assert noticed(2) == Changes(3, [("b", FIRST)], members)
+    for each in (one, two):
+        each.records.close()
+
+
+class QueueingCoordinator(LocalCoordinator):
+    """Its requests wait in `waiting`, as they do for a remote store."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path, "MI-A-1")
+        self.waiting: list[Any] = []
+        self._queue = SimpleNamespace(
+            is_full=False, add=lambda request, then, now: self.waiting.append(then)
+        )
+
+    def _run_queue(self) -> None:
+        """The test gives the answers."""
+
+
+@pytest.mark.parametrize("changer", ["nobody", "this node", "another node"])
+def test_an_answer_is_remembered_only_if_no_change_has_overtaken_it(
+    path: Path, changer: str
+) -> None:
+    one, two = QueueingCoordinator(path), LocalCoordinator(path, "MI-B-1")
+    caller: Any = SimpleNamespace(reply=lambda answer: None)
+    one.handle_call(GetChanges(0), caller)
+
+    if changer == "this node":
+        one.handle_call(CasRecord(KEY, None, FIRST), caller)
+        one.waiting.pop()((True, FIRST))
+    elif changer == "another node":
+        two.records.compare_and_swap(KEY, None, FIRST)
+        one.handle_info(Wake())
+    one.waiting.pop()(Changes(0, [], None))
+
+    answer = one.handle_call(GetChanges(0, noticed=True), caller)
+    assert answer == (Changes(0, [], None) if changer == "nobody" else otp.NoReply)
     for each in (one, two):
         each.records.close()
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -19,8 +17,6 @@ from otp.replication.events import (
 from otp.replication.messages import Append
 from otp.replication.progress import COMMIT_SECONDS
 from tests.otp.replication.writers import Node, ack, of, to
-from tests.simulation import runs, shard_runs
-from tests.simulation.world import Host
 
 AWAY, BACK = NodeChanged("f4", unreachable=True), NodeChanged("f4", unreachable=False)
 
@@ -82,35 +78,3 @@ def test_a_writer_does_not_rest_while_another_follower_is_behind() -> None:
     node = Node().serving()
     node.take(AWAY)
     assert ticks(node, 20)[-1][0] < 100 + 21 * COMMIT_SECONDS
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("user", [runs, shard_runs], ids=["elections", "shards"])
-def test_every_guarantee_holds_with_pauses(user: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    seen = watch_nodes(monkeypatch)
-    for seed in range(15):
-        assert user.run(seed).problem is None, seed
-    assert seen[True] and seen[False]
-
-
-def watch_nodes(monkeypatch: pytest.MonkeyPatch) -> Counter[bool]:
-    """Lets the simulator answer `WatchNode`. Returns how often nodes were away, and back."""
-    seen: Counter[bool] = Counter()
-    perform = Host.perform
-
-    def look(host: Host, node: str, was_away: bool) -> None:
-        away = node not in host.world.hosts or host.world.is_cut(host.node, node)
-        if away != was_away:
-            seen[away] += 1
-            host.arrive(NodeChanged(node, away))
-        if away and host.alive:
-            host.world.after(0.05, partial(look, host, node, True))
-
-    def watching(host: Host, effect: Any) -> None:
-        if isinstance(effect, WatchNode):
-            host.world.after(0.001, partial(look, host, effect.node, False))
-        else:
-            perform(host, effect)
-
-    monkeypatch.setattr(Host, "perform", watching)
-    return seen

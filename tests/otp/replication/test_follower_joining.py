@@ -9,6 +9,8 @@ from otp.replication.events import (
     Committed,
     GetRecord,
     RecordRead,
+    Registered,
+    RegisterIncarnation,
     Save,
     Send,
     Stopped,
@@ -46,6 +48,7 @@ from tests.otp.replication.copies import (
     append,
     log_of,
 )
+from tests.simulation.memory import MemoryStore
 
 
 def adopt(prev: EntryId, *entries: Entry, end: bool = False, epoch: int = 2) -> Adopt:
@@ -164,3 +167,28 @@ def test_an_older_record_is_ignored() -> None:
     copy = joining()
     copy.take(adopt(START, *LOG[:1], epoch=4))
     assert copy.take(RecordRead(RECORD)) == []
+
+
+def test_a_refill_begins_anew_with_a_new_writer() -> None:
+    """Otherwise a part that ends before the old writer's last one would count as a repetition."""
+    copy = joining()
+    copy.take(adopt(START, *LOG))
+    repeated = copy.replies(Tick(), RecordRead(RECORD), now=110.0)
+    assert repeated == [Join(KEY, 2, NODE, INC, C)]
+
+    replies = copy.replies(adopt(START, LOG[0], epoch=3), now=110.1)
+
+    assert replies == [Join(KEY, 3, NODE, INC, A)]
+
+
+def test_an_empty_copy_never_takes_its_incarnation_from_the_record() -> None:
+    """That number may belong to the lost copy before it."""
+    follower = FollowerMachine(key=KEY, node=NODE, log=MemoryStore())
+    record = msgspec.structs.replace(RECORD, incarnations={NODE: 1})
+    assert follower.step([Tick()], 100.0) == [RegisterIncarnation(0)]
+
+    follower.step([RecordRead(record)], 100.1)
+    assert follower.copy.incarnation == 0
+
+    follower.step([Registered(0, done=False, record=record)], 100.2)
+    assert follower.copy.incarnation == 0

@@ -506,6 +506,30 @@ def test_a_writer_stops_if_the_successor_of_a_late_record_is_silent() -> None:
     assert "f3 has epoch 3" in stopped.reason
 
 
+def test_the_members_do_not_change_while_a_hand_over_is_owed() -> None:
+    """The next epoch is taken. A claim for it would block the hand-over for ever."""
+    node = handing_over()
+    node.take(Tick(), now=101.5)
+    node.take(RecordRead(HANDED_OVER), now=101.6)
+    assert node.writer.owed_to == "f3"
+
+    effects = node.take(ChangeMembers(("w", "f1", "f3"), 2), now=101.7)
+
+    assert of(SwapRecord, effects) == []
+    assert of(HandOver, node.take(HandOverTo("f3"), now=101.7))
+
+
+def test_a_deposed_writer_with_an_uncommitted_entry_stops_instead_of_following() -> None:
+    """Its process has applied that entry, which the next writer may replace."""
+    node = Node().serving()
+    node.take(votes("a"))
+
+    effects = node.take(PreVote(KEY, 3, "f3"))
+
+    assert of(Stopped, effects)
+    assert of(Follow, effects) == []
+
+
 def test_a_writer_follows_a_successor_that_has_seen_the_record_first() -> None:
     first = PreVote(KEY, 3, "f3")
     assert handing_over().take(first) == [Follow((first,))]
