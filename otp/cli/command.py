@@ -216,6 +216,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(
             allow_abbrev=False, formatter_class=argparse.RawDescriptionHelpFormatter, **options
         )
+        self.suggest_on_error = False  # on by default since Python 3.15, but `error` has its own
 
     def error(self, message: str) -> NoReturn:
         if wrong := _CHOICE.search(message):

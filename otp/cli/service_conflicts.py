@@ -80,9 +80,11 @@ def nodes_to_stop(unit: Unit, account: pwd.struct_passwd, *, file: str, run_dir:
                 found.append(folder)
         return found
 
+    if os.geteuid() not in (0, account.pw_uid):  # only root can see the nodes of another user
+        return []
     try:
         return call_as(account, find, list[str])
-    except (OtpError, OSError):  # only root can see the nodes of another user
+    except (OtpError, OSError):
         return []
 
 

@@ -18,6 +18,7 @@ import gc
 import os
 import select
 import sys
+import warnings
 from collections.abc import Iterator, Mapping
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -134,7 +135,9 @@ def threads_remain() -> bool:
     """Whether this process has threads that do not end before a fork."""
     if thread_count() == 1:
         return False
-    pid = os.fork()
+    # Python warns of a fork with threads. If warnings are errors, 3.15 raises that one.
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        pid = os.fork()
     if pid == 0:
         os._exit(0)
     pidfd = open_pidfd(pid)
