@@ -26,6 +26,7 @@ from tests.otp.actor.direct_actors import (
     over_lane,
 )
 from tests.support.errors import raises
+from tests.support.forks import forks_with_threads
 from tests.system.help import freeze, open_files, restart_mailroom, row
 
 SECONDS_MAX = 60
@@ -214,6 +215,7 @@ def test_an_actor_closes_idle_lanes_and_the_handle_goes_on(node, run):
 
 
 @pytest.mark.long
+@forks_with_threads
 def test_a_lane_closes_with_its_thread_and_in_a_fork(node):
     def open_lanes():
         return {lane for lane in node.client._direct_lanes if lane.frames.fileno() >= 0}

@@ -15,6 +15,7 @@ import otp
 import otp.aio
 from otp.client.run_dir import socket_in
 from tests.otp.counters import Add, Counter
+from tests.support.forks import forks_with_threads
 from tests.support.shared_node import Grow
 
 
@@ -65,6 +66,7 @@ def test_a_node_that_another_thread_used_first() -> None:
     asyncio.run(program())
 
 
+@forks_with_threads
 def test_a_forked_child_opens_a_connection_of_its_own(node: otp.Node) -> None:
     client = otp.AsyncClient(socket_in(node.run_dir, "mailroom.sock"))
     loop = asyncio.new_event_loop()

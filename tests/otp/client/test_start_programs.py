@@ -19,6 +19,7 @@ import otp
 from otp.testing import Start, eventually
 from tests.otp import programs
 from tests.otp.counters import Add, Counter
+from tests.support.forks import forks_with_threads
 from tests.support.shared_node import Grow
 from tests.system.messages.task_workers import waits
 
@@ -51,6 +52,7 @@ def forked(work: Any) -> int:
 
 
 @pytest.mark.long
+@forks_with_threads
 def test_a_forked_child_can_use_but_not_stop_the_node(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     assert node.call("one", Add(0)) == 1
@@ -68,6 +70,7 @@ def test_a_forked_child_can_use_but_not_stop_the_node(on_shared_node: Grow) -> N
 
 
 @pytest.mark.long
+@forks_with_threads
 def test_a_forked_child_exits_without_stopping_the_node(otp_start: Start) -> None:
     handles = [otp_start(TREE)]
     node_pid = handles[0].pid
@@ -81,10 +84,11 @@ def test_a_forked_child_exits_without_stopping_the_node(otp_start: Start) -> Non
 
 
 FORKING = """
-import os, sys, otp
+import os, sys, warnings, otp
 from tests.otp.programs import tree
 
 node = otp.start(tree(), log="logging")
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # one reads the node's log
 if os.fork() == 0:
     os.write(1, b"child %d\\n" % os.getpid())
     sys.stdin.read()

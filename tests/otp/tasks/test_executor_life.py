@@ -22,12 +22,14 @@ from otp.client.client import ClientLane
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, run_python
 from tests.otp.tasks.functions import end_while, keep_and_wait
+from tests.support.forks import forks_with_threads
 from tests.support.gate import Gate
 from tests.support.shared_node import Grow
 from tests.system.messages.task_workers import dies, keep, log, refuse, square
 from tests.system.workers import wait_for_ever
 
 
+@forks_with_threads
 def test_both_sides_of_a_fork_get_their_own_results(on_shared_node: Grow, gate: Gate) -> None:
     tree = [otp.task_supervisor("tasks"), otp.task_pool(size=2)]
     node = on_shared_node(otp.Supervisor("root", tree))

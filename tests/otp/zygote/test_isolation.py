@@ -7,6 +7,7 @@ import os
 import pytest
 
 from otp.zygote import isolation
+from tests.support.forks import forks_with_threads
 
 
 def test_the_outer_pid_comes_from_the_given_proc(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,6 +24,7 @@ def test_the_outer_pid_comes_from_the_given_proc(monkeypatch: pytest.MonkeyPatch
     os.close(proc)
 
 
+@forks_with_threads
 def test_a_problem_comes_with_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse() -> None:
         raise PermissionError(1, "unshare: Operation not permitted")

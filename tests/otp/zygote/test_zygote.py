@@ -24,6 +24,8 @@ the function that needs it. Add it to this list only if every worker needs it.
 """
 if sys.version_info >= (3, 14):  # its ctypes, inspect and traceback import them
     LIBRARIES += " annotationlib codeop copy dataclasses sysconfig threading"
+if sys.version_info >= (3, 15):  # its traceback imports pathlib, which imports the others
+    LIBRARIES += " fcntl grp ntpath pathlib pwd"
 
 
 def test_an_idle_worker_has_loaded_only_the_libraries_of_the_list(otp_start: Start) -> None:
