@@ -6,6 +6,7 @@
 # Python or its packages, and says why.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source tests/installations/common.sh
 
 # These depend on Python's version or build, so their long tests run too.
 SENSITIVE=(
@@ -20,7 +21,6 @@ SENSITIVE=(
     tests/otp/values
     --ignore=tests/otp/actor/test_pyright.py
 )
-DOWNLOAD_SECONDS_MAX=180
 NO_TESTS=5 # an exit code of pytest
 
 if [[ ! ${1:-} =~ ^3\.[0-9]+$ ]]; then
@@ -32,44 +32,29 @@ shift
 folder=$PWD/.venv/pythons/$version
 python=$folder/venv/bin/python
 
-skip() {
+give_up() {
     echo "skipped the tests on Python $version: $*" >&2
     exit 77
 }
 
-download() {
-    timeout --foreground --kill-after=10 "$DOWNLOAD_SECONDS_MAX" "$@"
-}
-
-has_micromamba() {
-    type micromamba >/dev/null 2>&1
-}
-
-[ -x .venv/bin/pip ] || skip '.venv is missing: make .venv'
+[ -x .venv/bin/pip ] || give_up '.venv is missing: make .venv'
 if has_micromamba && [ ! -d "$folder/conda" ]; then
     rm -rf "$folder" # an earlier run may have taken its Python from PATH
 fi
 if ! "$python" -c '' 2>/dev/null; then
     rm -rf "$folder"
     if has_micromamba; then
-        download micromamba create --quiet --yes --prefix "$folder/conda" \
-            --override-channels --channel conda-forge "python=$version" \
-            || skip 'micromamba cannot install it'
+        install_conda_python "$version" "$folder/conda"
         base=$folder/conda/bin/python
     else
         base=python$version
         # The shims of pyenv are in PATH even for versions that they refuse to run.
-        "$base" -c '' 2>/dev/null || skip "install micromamba or $base"
+        "$base" -c '' 2>/dev/null || give_up "install micromamba or $base"
     fi
-    "$base" -m venv --without-pip "$folder/venv" || skip "$base cannot create an environment"
+    "$base" -m venv --without-pip "$folder/venv" || give_up "$base cannot create an environment"
 fi
 
-# As in the Makefile: uv is faster but does not read the settings of pip, which takes over if needed.
-packages=(--quiet -c requirements.lock -e '.[test,examples]')
-index=${PIP_INDEX_URL:-$(.venv/bin/pip config list | sed -n "s/^global.index-url='\(.*\)'/\1/p")}
-download env ${index:+"UV_DEFAULT_INDEX=$index"} .venv/bin/uv pip install --python "$python" "${packages[@]}" \
-    || download .venv/bin/pip --python "$python" install --no-compile "${packages[@]}" \
-    || skip 'its packages cannot be installed'
+install_packages "$python" "$PWD"
 
 unset PYTHONDONTWRITEBYTECODE
 PATH=$folder/venv/bin:$PATH

@@ -8,46 +8,25 @@
 # The user has a soft limit of 1,024 open files. UMASK, ZONE and LOCALE choose the other settings.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source tests/installations/common.sh
 
-SECONDS_MAX=3600
-OPEN_FILES=1024
 UMASK=${UMASK:-002}
 ZONE=${ZONE:-America/Los_Angeles}
 LOCALE=${LOCALE:-C.UTF-8}
 
-skip() {
+give_up() {
     echo "skipped: $*" >&2
     exit 77
 }
 
-# The mounts, the user and all processes exist only in these namespaces.
-if [ -z "${PORTABLE_FOLDER:-}" ]; then
-    [ "$(id -u)" = 0 ] || skip 'only root can mount folders and become another user'
-    # An unknown zone would silently mean UTC.
-    [ -f "/usr/share/zoneinfo/$ZONE" ] || skip "there is no time zone $ZONE: check ZONE, or install tzdata"
-    namespaces=(unshare --mount --pid --mount-proc --fork --kill-child)
-    "${namespaces[@]}" true || skip 'this machine does not permit mounts'
-    folder=$(mktemp -d -p /var/tmp)
-    trap 'rm -rf --one-file-system "$folder"' EXIT
-    PORTABLE_FOLDER=$folder timeout --foreground --signal=KILL $SECONDS_MAX \
-        "${namespaces[@]}" tests/installations/portable.sh "$@"
-    exit
-fi
+enter_namespaces tests/installations/portable.sh "$@"
 
-mkdir -m 1777 "$PORTABLE_FOLDER/disk"
-(umask "$UMASK" && git clone --quiet --depth 1 "file://$PWD" "$PORTABLE_FOLDER/disk/home/ballot")
-cd "$PORTABLE_FOLDER"
+mkdir -m 1777 "$STRANGER_FOLDER/disk"
+clone_last_commit "$STRANGER_FOLDER/disk/home/ballot"
+cd "$STRANGER_FOLDER"
 home=/var/tmp/home
 
-id=2000
-while getent passwd $id >/dev/null || getent group $id >/dev/null; do
-    id=$((id + 1))
-done
-cp -p /etc/passwd /etc/group .
-echo "stranger:x:$id:$id::$home:/bin/sh" >>passwd
-echo "stranger:x:$id:" >>group
-mount --bind passwd /etc/passwd
-mount --bind group /etc/group
+add_stranger
 mount --bind disk /var/tmp
 mount -t tmpfs tmpfs /tmp
 mount -t tmpfs -o size=64m tmpfs /dev/shm
@@ -67,24 +46,18 @@ if [[ $LOCALE == *_* ]]; then
     mount -t tmpfs -o mode=755 tmpfs /usr/lib/locale
     (umask 022 && localedef --inputfile C --charmap UTF-8 /usr/lib/locale/C.utf8 \
         && localedef --inputfile "${LOCALE%.*}" --charmap "${LOCALE#*.}" "/usr/lib/locale/$LOCALE") \
-        || skip "cannot compile the locale $LOCALE: write it like de_DE.UTF-8, and install locales"
+        || give_up "cannot compile the locale $LOCALE: write it like de_DE.UTF-8, and install locales"
     settings+=(LANGUAGE="${LOCALE%.*}")
 fi
 
 # Of root's environment, the user gets only what pip needs to find packages.
 readarray -d '' for_pip < <(env -0 | grep -ziE '^(PIP_\w+|SSL_CERT_\w+|(https?|no)_proxy)=')
-as_user() {
-    setpriv --reuid $id --regid $id --clear-groups \
-        env -i HOME=$home USER=stranger PATH=$programs "${settings[@]}" "${for_pip[@]}" "$@"
-}
-
-umask "$UMASK"
-ulimit -Sn $OPEN_FILES
 echo "umask $UMASK, $OPEN_FILES open files, ${settings[*]}"
+settings+=(PATH=$programs "${for_pip[@]}")
 
 cd $home/ballot
-python=$(as_user "${PYTHON:-python3}" -c \
+python=$(as_stranger "${PYTHON:-python3}" -c \
     'import ensurepip, os, sys; print(os.path.realpath(sys.executable))') \
-    || skip 'ordinary users have no Python with venv: install python3-venv, or set PYTHON'
-as_user make demo PYTHON="$python"
-as_user make test PYTHON="$python" "$@"
+    || give_up 'ordinary users have no Python with venv: install python3-venv, or set PYTHON'
+as_stranger make demo PYTHON="$python"
+as_stranger make test PYTHON="$python" "$@"
