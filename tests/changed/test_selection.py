@@ -1,0 +1,97 @@
+"""Which functions and test files a change affects."""
+
+import pytest
+
+from tests.changed.selection import affected, mirror
+from tests.changed.sources import split
+
+LIMITS = """
+import os
+SIZE = 3
+DOUBLE = 2 * SIZE
+
+class Box:
+    width = 1
+    def area(self):
+        return self.width
+
+@cache
+def table():
+    return {1: 2}
+
+def plain():
+    return 1
+"""
+FILES = {
+    "otp/core/limits.py": LIMITS,
+    "otp/node.py": "from otp.core.limits import DOUBLE, Box, table\n"
+    "def grow(): return DOUBLE\ndef build(): return Box()\ndef look(): return table()\n",
+    "otp/other.py": "DOUBLE = 1\ndef unrelated(): return DOUBLE\n",
+    "otp/web/__init__.py": "",
+    "otp/web/pages.py": "def render(): return 1\n",
+    "tests/support/gate.py": "",
+    "tests/support/workers.py": "from tests.support import gate\n",
+    "tests/otp/conftest.py": "",
+    "tests/otp/core/test_limits.py": "from otp.core import limits\nassert limits.SIZE\n",
+    "tests/otp/test_node.py": "WORKER = 'tests.support.workers:Idle'\n",
+    "tests/docs/test_docs.py": "",
+}
+TESTS = {path for path in FILES if "/test_" in path}
+OWN = {"Box.area()", "table()", "plain()"}
+PARTS = {path: split(path, text.encode(), {})[0] for path, text in FILES.items() if path[0] == "o"}
+
+
+def effects(changed):
+    functions, tests = affected(changed, PARTS, FILES, TESTS)
+    return {name for _, name in functions}, {path.rpartition("/")[2] for path in tests}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "functions", "tests"),
+    [
+        ("return 1", "return (1)  # a comment", set(), set()),
+        ("return 1", "return 1.0", {"plain()"}, set()),
+        ("plain()", "plain(size=1)", {"plain()"}, set()),
+        ("self.width", "-self.width", {"Box.area()"}, set()),
+        ("SIZE = 3", "SIZE = 4", {*OWN, "grow()"}, {"test_limits.py"}),
+        ("width = 1", "width = 2", {*OWN, "build()"}, set()),
+        (
+            "width = 1",
+            "width = 1\n    def __len__(self): ...",
+            {*OWN, "build()", "Box.__len__()"},
+            set(),
+        ),
+        ("{1: 2}", "{1: 3}", {*OWN, "look()"}, set()),
+        ("import os", "import os\nos.nice(1)", OWN, set()),
+    ],
+)
+def test_an_edit_affects_what_depends_on_it(old, new, functions, tests):
+    path = "otp/core/limits.py"
+    edited = split(path, LIMITS.replace(old, new).encode(), {})[0]
+    changed = {(path, name) for name, part in edited.items() if PARTS[path].get(name) != part}
+    assert effects(changed) == (functions, tests)
+
+
+def test_a_statement_that_leaves_its_block_is_a_change():
+    inside, outside = (f"def f():\n  if a:\n    b\n{indent}c\n" for indent in ("    ", "  "))
+    assert split("otp/a.py", inside.encode(), {})[0] != split("otp/a.py", outside.encode(), {})[0]
+
+
+@pytest.mark.parametrize(
+    ("path", "functions", "tests"),
+    [
+        ("tests/otp/test_node.py", set(), {"test_node.py"}),
+        ("tests/support/gate.py", set(), {"test_node.py"}),
+        ("tests/otp/conftest.py", set(), {"test_node.py", "test_limits.py"}),
+        ("requirements.lock", set(), {"test_node.py", "test_limits.py", "test_docs.py"}),
+        ("README.md", set(), {"test_docs.py"}),
+        ("otp/web/templates/page.html", {"render()"}, {"test_node.py", "test_limits.py"}),
+    ],
+)
+def test_another_file_affects_its_users(path, functions, tests):
+    assert effects({(path, "")}) == (functions, tests)
+
+
+def test_the_mirror_is_the_nearest_folder_with_tests():
+    assert mirror("otp/core/system/linux.py", TESTS) == {"tests/otp/core/test_limits.py"}
+    assert mirror("ballot/client.py", TESTS) == set()
