@@ -37,11 +37,18 @@ MOVES = (
 SEEDS_MAX = 400
 """Random runs that detect each broken rule. Most need fewer than twenty."""
 FIRST_SEEDS = {
-    "a repeated call does not say so": 379,
-    "the barrier leaves the changed rows behind": 347,
-    "the clock of the log runs during a method": 203,
+    "a repeated call does not say so": 23,
+    "the barrier leaves the changed rows behind": 92,
+    "the clock of the log runs during a method": 92,
+    "a session has no floor": 10,
+    "reads without a confirmation": 8,
+    "ordered calls do not wait for each other": 5,
+    "a call that raises is thrown away": 3,
+    "a former writer saves an answer": 23,
+    "keeps its rows after Trimmed": 3,
+    "a writer spins while it has no room for a turn": 4,
 }
-"""Seeds that detect the rarest ones. They only save time: if one fails to, all are tried."""
+"""Seeds that detect the rarer ones. They only save time: if one fails to, all are tried."""
 QUICK = {
     "no sessions",
     "no request ids",
