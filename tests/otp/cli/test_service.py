@@ -23,6 +23,7 @@ from otp.cli.service import programs, systemd_variables
 from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import mount_unit, used_paths
 from tests.otp.programs import SECONDS_MAX, Command
+from tests.support.forks import forks_with_threads
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
 ODD_NAME = '50% $HOME "tree".yaml'
@@ -417,6 +418,7 @@ def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_p
 @pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 @pytest.mark.parametrize("file", ["tree.yaml", "sudo_shop:tree"])
+@forks_with_threads
 def test_sudo_imports_as_the_user_of_the_service(
     otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
 ) -> None:
@@ -505,6 +507,7 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
 
 @pytest.mark.long
 @pytest.mark.parametrize(("mode", "cause"), [(0o700, "root_app"), (0o755, "database file")])
+@forks_with_threads
 def test_access_may_be_granted_after_the_installation(
     otp_main: Command, package_of_root: Path, tmp_path: Path, mode: int, cause: str
 ) -> None:
@@ -516,6 +519,7 @@ def test_access_may_be_granted_after_the_installation(
 
 
 @pytest.mark.long
+@forks_with_threads
 def test_an_unreadable_python_tree_keeps_its_unit(
     otp_main: Command, package_of_root: Path, tmp_path: Path
 ) -> None:

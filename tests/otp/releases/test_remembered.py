@@ -17,6 +17,7 @@ from otp.client import systemd_unit
 from otp.client.offline_rollback import go_back
 from otp.releases.remembered import Folder, History, LinkMoved, Unusable, decode, encode
 from otp.supervisor.releases.file import ReleaseFile
+from tests.support.forks import forks_with_threads
 from tests.support.process_settings import umask
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -200,6 +201,7 @@ def test_offline_finds_the_file_of_a_service_and_names_where_it_looked(shop, cap
 
 
 @needs_root
+@forks_with_threads
 def test_root_goes_back_as_the_user_of_the_service(shop):
     state = shop.parent / "state"
     install(systemd_unit.SYSTEM_FOLDER, f"User=nobody\nEnvironment=OTP_RUNS_DIR={state}\n")
