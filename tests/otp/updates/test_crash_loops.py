@@ -193,13 +193,21 @@ for strategy, health, fields in itertools.product(
     )
 
 
+UPDATES = {"rollback": (requests.Rollback("end"), "v1"), "deploy": (requests.Deploy("end"), "v3")}
+
+
+def crash_loops():
+    """Yields all combinations. The half that CI runs has each pair of tree, fault and update."""
+    choices = (TREES, ("crash", "exit", "start"), UPDATES)
+    for case in itertools.product(*map(enumerate, choices)):
+        places, names = zip(*case, strict=True)
+        yield pytest.param(*names, marks=pytest.mark.very_long if sum(places) % 2 else ())
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("tree", TREES)
-@pytest.mark.parametrize("fault", ["crash", "exit", "start"])
-@pytest.mark.parametrize(
-    ("request_", "release"), [(requests.Rollback("end"), "v1"), (requests.Deploy("end"), "v3")]
-)
-def test_the_update_succeeds_at_any_moment_of_a_crash_loop(tree, fault, request_, release):
+@pytest.mark.parametrize(("tree", "fault", "update"), [*crash_loops()])
+def test_the_update_succeeds_at_any_moment_of_a_crash_loop(tree, fault, update):
+    request_, release = UPDATES[update]
     for events in [*range(14), *range(14, 80, 9)]:
         print(f"after {events} events")
         node = Shop(TREES[tree])
