@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -55,15 +56,20 @@ class Vote(Box):
         super().__init__(cluster, key)
         self.inbox = inbox
 
+    def mails_to(self, address: str) -> list[EmailMessage]:
+        """`mail["to"]` parses the header each time, so only the mails to this address get that."""
+        inbox = self.inbox
+        candidates = zip(inbox.receivers, inbox.mails, strict=False)  # a mail may be arriving
+        return [mail for to, mail in candidates if to == address and mail["to"] == address]
+
     def link(self, address: str) -> str | None:
         """The code in the last mail with a link to this address."""
-        mails = [mail for mail in self.inbox.mails if mail["to"] == address]
+        mails = self.mails_to(address)
         found = [match for mail in mails if (match := LINK.search(mail.get_content()))]
         return found[-1][2] if found else None
 
     def has_receipt(self, address: str) -> bool:
-        mails = [mail for mail in self.inbox.mails if mail["to"] == address]
-        return any("in the box" in mail["subject"] for mail in mails)
+        return any("in the box" in mail["subject"] for mail in self.mails_to(address))
 
 
 def shows(page: Page, text: str) -> None:
