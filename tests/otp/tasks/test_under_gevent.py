@@ -14,6 +14,14 @@ FILES = [
     "test_logging.py",
     "test_pool.py",
 ]
+UNPATCHED = [
+    "test_all_calls_run_before_the_program_exits",
+    "test_locks_and_queues_of_multiprocessing",
+    "test_the_logs_are_those_of_the_standard_pool",
+    "test_a_record_that_a_fork_may_lose_arrives_once",
+    "test_a_record_for_a_queue_or_buffer_of_both_processes_arrives_once",
+]
+"""Their executors run in other programs, which gevent has not patched."""
 SECONDS_MAX = 600
 
 
@@ -21,6 +29,7 @@ SECONDS_MAX = 600
 @pytest.mark.parametrize("file", FILES)
 def test_under_gevent(file):
     command = ["-m", "gevent.monkey", "--module", "pytest", "-q", "-p", "no:cacheprovider"]
+    command += ["-k", f"not ({' or '.join(UNPATCHED)})"]
 
     done = run_python("-W", "default", *command, f"tests/otp/tasks/{file}", timeout=SECONDS_MAX)
 
