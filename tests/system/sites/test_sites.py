@@ -50,7 +50,7 @@ from tests.system.visitors.waits import counted
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
-CANDIDATES, BALLOTS, PAGE_CHARS_MAX = 1_000, 30, 500_000
+BALLOTS, PAGE_CHARS_MAX = 30, 500_000
 LARGE_SECONDS_MAX = 300.0
 """For four counts with low priority, on a busy machine."""
 COMMUNITIES = ("CA", "MI", "NY", "TX")
@@ -212,10 +212,11 @@ def test_a_site_with_a_falsified_count_is_shown_in_red(cluster: MemoryCluster) -
 
 @IN_MEMORY
 @pytest.mark.long
-def test_an_election_with_1000_candidates_has_a_small_page_and_four_signatures(
-    cluster: AnyCluster, tmp_path: Path
+@pytest.mark.parametrize("candidates", [300, pytest.param(1_000, marks=pytest.mark.very_long)])
+def test_an_election_with_many_candidates_has_a_small_page_and_four_signatures(
+    cluster: AnyCluster, tmp_path: Path, candidates: int
 ) -> None:
-    people = tuple(Candidate(f"c{i}", f"Candidate {i}") for i in range(CANDIDATES))
+    people = tuple(Candidate(f"c{i}", f"Candidate {i}") for i in range(candidates))
     contest = Contest("board", "irv", people, Rules(overvote="skip", stop="two-remain"))
     rng = random.Random(1)
 
@@ -228,7 +229,7 @@ def test_an_election_with_1000_candidates_has_a_small_page_and_four_signatures(
             await poll.must(CastBallot(**poll.head(str(number)), ballot=ballot))
         await close(poll)
 
-    key = run(cluster, large, "test/large")
+    key = run(cluster, large, f"test/large-{candidates}")
     assert len(counted(cluster, key, LARGE_SECONDS_MAX)["MI"].json["result"]) > 9
     page = get(cluster, "MI", f"/elections/{key}")
     assert "has won the count" in page.text and len(page.page) < PAGE_CHARS_MAX
@@ -276,8 +277,15 @@ def test_a_site_reads_another_copy_while_the_node_of_its_own_is_down(
 
 @IN_MEMORY
 @pytest.mark.long
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-@pytest.mark.parametrize("width", [PHONE, DESKTOP])
+@pytest.mark.parametrize(
+    ("width", "scheme"),
+    [
+        (PHONE, "light"),
+        (DESKTOP, "dark"),
+        pytest.param(PHONE, "dark", marks=pytest.mark.very_long),
+        pytest.param(DESKTOP, "light", marks=pytest.mark.very_long),
+    ],
+)
 def test_pages_are_readable_for_everybody(
     cluster: AnyCluster, browser: Browser, width: int, scheme: Any
 ) -> None:
