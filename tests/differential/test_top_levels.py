@@ -14,7 +14,9 @@ def script_with(*parts, command=("job.py",)):
     return Script([*command], dict(enumerate(parts)), [Pool([], [], steps)])
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.very_long) for n in range(3, 6))]
+)
 def test_a_random_script_gets_the_results_of_spawn(seed):
     found, compared = top_levels.differences(top_levels.draw(seed))
     assert found == []

@@ -28,7 +28,10 @@ def test_a_few_votes_agree_with_the_manual():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, VOTES, BATCH))
+@pytest.mark.parametrize(
+    "first",
+    [0, *(pytest.param(n, marks=pytest.mark.very_long) for n in range(BATCH, VOTES, BATCH))],
+)
 def test_thousands_of_votes_agree_with_the_manual(first):
     assert not "\n".join(differences(range(first, first + BATCH)))
 

@@ -122,7 +122,9 @@ def test_both_accept_the_exports_of_releases(verdict, archive):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 1000, 250))
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(n, marks=pytest.mark.very_long) for n in (250, 500, 750))]
+)
 def test_both_accept_random_votes(verdict, first):
     seeds = range(first, first + 250)
     verdicts = Counter(verdict(zipped(random_export(seed), AT), seed) for seed in seeds)

@@ -203,10 +203,17 @@ class World:
         raise AssertionError("it never settles")
 
 
+def many(first, middle, end):
+    """Returns seeds for a long test, and further ones for a very long test."""
+    long, very_long = pytest.mark.long, pytest.mark.very_long
+    return [
+        pytest.param(range(first, middle), marks=long, id="many"),
+        pytest.param(range(middle, end), marks=[long, very_long], id="more"),
+    ]
+
+
 @pytest.mark.parametrize("strategy", STRATEGIES)
-@pytest.mark.parametrize(
-    "seeds", [range(60), pytest.param(range(60, 1500), marks=pytest.mark.long)], ids=["few", "many"]
-)
+@pytest.mark.parametrize("seeds", [pytest.param(range(60), id="few"), *many(60, 500, 1500)])
 def test_one_reply_for_each_request_one_signal_for_each_process_and_no_orphan(strategy, seeds):
     seen = Counter()
     for seed in seeds:
@@ -224,9 +231,7 @@ def test_one_reply_for_each_request_one_signal_for_each_process_and_no_orphan(st
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES[:3])
-@pytest.mark.parametrize(
-    "seeds", [range(20), pytest.param(range(20, 500), marks=pytest.mark.long)], ids=["few", "many"]
-)
+@pytest.mark.parametrize("seeds", [pytest.param(range(20), id="few"), *many(20, 200, 500)])
 def test_standby_and_recovery_may_change_between_any_two_inputs(strategy, seeds):
     seen = Counter()
     for seed in seeds:
@@ -267,10 +272,10 @@ def test_the_invariants_catch_a_forgotten_reset(monkeypatch, owner, method, fiel
             World(seed, "one_for_one").run()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("strategy", STRATEGIES)
-def test_the_same_holds_while_a_deploy_excuses_some_exits(strategy):
-    for seed in range(400):
+@pytest.mark.parametrize("seeds", many(0, 150, 400))
+def test_the_same_holds_while_a_deploy_excuses_some_exits(strategy, seeds):
+    for seed in seeds:
         print(f"seed {seed}")
         world = World(seed, strategy)
         world.has_excuses = True
