@@ -104,5 +104,5 @@ def test_every_guarantee_holds_with_tiny_slices(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(commands, "FOLD_ENTRIES_MAX", 2)
     monkeypatch.setattr(Commands, "serve", counted)
     for seed in range(30):
-        assert run(seed, copies=5, trims=False).problem is None, seed
+        assert run(seed, copies=5, trims=False, lasting=False).problem is None, seed
     assert replays[True] > 30
