@@ -519,10 +519,17 @@ def test_the_members_do_not_change_while_a_hand_over_is_owed() -> None:
     assert of(HandOver, node.take(HandOverTo("f3"), now=101.7))
 
 
-def test_a_deposed_writer_with_an_uncommitted_entry_stops_instead_of_following() -> None:
+@pytest.mark.parametrize(
+    "task",
+    [Tick(), HandOverTo("f3"), ChangeMembers(("w", "f1", "f3"), 2)],
+    ids=["serving", "handing over", "changing the members"],
+)
+def test_a_deposed_writer_with_an_uncommitted_entry_stops_instead_of_following(
+    task: Tick | HandOverTo | ChangeMembers,
+) -> None:
     """Its process has applied that entry, which the next writer may replace."""
     node = Node().serving()
-    node.take(votes("a"))
+    node.take(votes("a"), task)
 
     effects = node.take(PreVote(KEY, 3, "f3"))
 
