@@ -24,7 +24,8 @@ enter_namespaces tests/installations/second_suite.sh "$@"
 
 home=$STRANGER_FOLDER/home
 checkout=$home/ballot
-python=$home/venv/bin/python
+tools=$home/tools
+python=$tools/venv/bin/python
 
 clone_last_commit "$checkout"
 (
@@ -34,9 +35,12 @@ clone_last_commit "$checkout"
 )
 
 # The user must own the packages, to keep the bytecode of those that the tests import. They are copies,
-# since `chown` on hard links would give away root's caches.
-install_conda_python $VERSION "$home/conda" --always-copy
-"$home/conda/bin/python" -m venv --without-pip "$home/venv"
+# since `chown` on hard links would give away root's caches. They are in RAM, since deleting their
+# 20,000 files from a disk can take minutes.
+mkdir "$tools"
+mount -t tmpfs -o mode=755 tmpfs "$tools"
+install_conda_python $VERSION "$tools/conda" --always-copy
+"$tools/conda/bin/python" -m venv --without-pip "$tools/venv"
 UV_LINK_MODE=copy install_packages "$python" "$checkout"
 
 add_stranger
@@ -45,7 +49,7 @@ chmod 755 "$STRANGER_FOLDER"
 mkdir -m 1777 "$STRANGER_FOLDER/tmp"
 cd "$checkout"
 mount --bind "$STRANGER_FOLDER/tmp" /tmp
-settings=(PATH="$home/venv/bin:/usr/bin:/bin" TZ=$ZONE LANG=C.UTF-8)
+settings=(PATH="$tools/venv/bin:/usr/bin:/bin" TZ=$ZONE LANG=C.UTF-8)
 echo "installed in $SECONDS s"
 
 as_stranger "$python" - $VERSION $UMASK $OPEN_FILES $ZONE <<'END' || give_up 'a setting is not in effect'
