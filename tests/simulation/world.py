@@ -785,6 +785,8 @@ class World:
         self._try(id, node)
 
     def _try(self, id: object, node: str) -> None:
+        if self.course.lasting and self.conditions is CALM:
+            node = ""  # the chosen node may stay cut off for ever
         if id in self.waiting:
             attempt = Attempt(self, id, self.waiting[id])
             attempt.origin = attempt.node = node or self.rng.choice(NODES)
