@@ -20,6 +20,10 @@ from tests.changed.recorder import FOLDER, RUN, load, save
 from tests.changed.selection import affected, mirror
 
 KINDS = {"quick": ("not long", "quick"), "long": ("long and not very_long", "medium")}
+READ_THE_SOURCE = (
+    r"test_(pinned_\w+|tidy|promises|references|module_lists|marks|public|docstrings)\."
+)
+KNOWN = r".*\.md|(otp|ballot|tests)/(?!compat/).*\.py"
 STARTUP = Path(sysconfig.get_path("purelib"), "test_changed.pth")
 GOOD, INCOMPLETE = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), 3
 
@@ -50,11 +54,12 @@ def main(jobs: int, record: bool) -> int:
     results = {test: result for test, result in results.items() if test[0] in tests}
     for before in {passed_on for passed_on, _ in results.values()} - {None}:
         changed |= (keys := {key for key, _ in snapshots[before].items() ^ snapshot.items()})
-        functions, chosen = affected(keys, parts, texts, tests)
-        mask = sum(1 << numbers[function] for function in functions)
-        for test, (passed_on, entered) in results.items():
-            if passed_on == before and not entered & mask and test[0] not in chosen:
-                results[test] = now, entered
+        found = affected(keys, parts, texts, tests)
+        mask = sum(1 << numbers[function] for function in found & set(numbers))
+        for (test, kind), (passed_on, entered) in results.items():
+            reads = kind == "quick" and re.search(READ_THE_SOURCE, test)
+            if passed_on == before and not (entered & mask or (test, "") in found or reads):
+                results[test, kind] = now, entered
     snapshots = {on: snapshots.get(on, snapshot) for on, _ in results.values() if on}
     save("record", snapshots | {now: snapshot}, results)
 
@@ -81,8 +86,9 @@ def main(jobs: int, record: bool) -> int:
         for path, name in sorted(changed & set(snapshot) & set(numbers))
         if not any(entered >> numbers[path, name] & 1 for _, entered in results.values())
     ]
-    others = sorted(path for path in paths if not path.endswith((".py", ".md")))
-    gaps += [f"the record does not know which tests read {path}" for path in others]
+    for path in sorted(paths):
+        if not re.fullmatch(KNOWN, path) or "mark.very_long" in texts.get(path, ""):
+            gaps.append(f"other tests may depend on {path}")
     if unknown := sum(any((test, kind) not in results for kind in KINDS) for test in tests):
         gaps.append(f"{unknown} of the test files have no record: add ARGS=--record to run them")
     print("== no test has failed, but" if gaps else "== passed", *gaps, sep="\n  ")

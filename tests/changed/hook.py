@@ -11,10 +11,11 @@ RLIMIT_LOCKS = 10
 
 def attach(folder: str) -> memoryview:
     """Maps the file that this process has inherited. The module `mmap` would keep it open."""
-    import ctypes
     import resource
 
     with open(f"{folder}/{resource.getrlimit(RLIMIT_LOCKS)[0]}", "r+b") as file:
+        import ctypes  # only now, since it is slow
+
         size, mmap = os.fstat(file.fileno()).st_size, ctypes.CDLL(None).mmap
         mmap.restype, read_and_write, shared = ctypes.c_void_p, 3, 1
         at = mmap(None, ctypes.c_size_t(size), read_and_write, shared, file.fileno(), None)

@@ -27,6 +27,7 @@ def save(name: str, *tables: dict) -> None:
 def new_map(size: int) -> None:
     """Creates the map for all processes that this one starts from now on."""
     (RUN / str(os.getpid())).write_bytes(bytes(size))
+    (RUN / str(os.getpid())).chmod(0o666)  # some become another user
     resource.setrlimit(hook.RLIMIT_LOCKS, (os.getpid(), resource.RLIM_INFINITY))
 
 
@@ -52,7 +53,7 @@ class Reader:
         finally:
             if nextitem is None or nextitem.path != item.path:
                 entered = self._take() | self._imported[item.nodeid.partition("::")[0]]
-                item.user_properties.append(("entered", (hex(entered), self._tests)))
+                item.user_properties.append(("entered", (hex(entered), self._tests, not nextitem)))
                 self._tests = 0
 
 
@@ -74,10 +75,12 @@ class Saver:
         self._left = self._left or Counter(id.partition("::")[0] for id in ids)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
+        found = report.when == "teardown" and dict(report.user_properties).get("entered")
         if report.failed:
-            self._failed.add(report.fspath)
-            self._save(report.fspath)
-        if report.when == "teardown" and (found := dict(report.user_properties).get("entered")):
+            # The last teardown finds orphans, and any file may have left them.
+            self._failed |= {report.fspath, *(self._entered if found and found[2] else ())}
+            self._save(*self._failed)
+        if found:
             self._entered[report.fspath] |= int(found[0], 16)
             self._left[report.fspath] -= found[1]
             if self._left[report.fspath] == 0:

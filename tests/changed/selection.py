@@ -3,10 +3,9 @@
 import re
 from pathlib import PurePosixPath
 
-from tests.changed.sources import PRODUCT, Key, Part
+from tests.changed.sources import Key
 
 AFFECTS_ALL = re.compile(r"pyproject\.toml|requirements\.lock|tests/plugins/(?!test_).*\.py")
-READS_THE_SOURCE = re.compile(r"tests/(pinned/test_pin|repository/test_tidy|docs/test_references)")
 
 
 def mirror(path: str, tests: set[str]) -> set[str]:
@@ -19,45 +18,38 @@ def mirror(path: str, tests: set[str]) -> set[str]:
 
 
 def imports(text: str, path: str) -> bool:
-    """True if the text imports this module, or names it in a string."""
     module = re.sub(r"(/__init__|/__main__)?\.py$", "", path).replace("/", ".")
     package, _, name = module.rpartition(".")
-    ways = rf"import {module}\b(?!\.)|from {module} import|[\"' ]{module}[\"':]"
+    ways = rf"import {module}\b(?!\.)|from {module} import|[\"' ]{module}[\"':]"  # or in a string
     ways += rf"|from {package} import (\([^)]*|.*)\b{name}\b"
     return name in text and re.search(ways, text) is not None
 
 
-def affected(
-    changed: set[Key], parts: dict[str, dict[str, Part]], texts: dict[str, str], tests: set[str]
-) -> tuple[set[Key], set[str]]:
-    """Returns the functions whose tests must run, and the test files that must run in any case.
-
-    A changed constant or class affects every function of its file, and whatever names it in the
-    files that import it. `texts` has all Python files, and `parts` those of the product.
-    """
-    whole = {path for path, name in changed if not name.endswith("()")} & set(parts)
-    found = changed | {(at, name) for at in whole for name in parts[at] if name.endswith("()")}
-    is_in_product = any(path.startswith(PRODUCT) for path, _ in changed)
-    todo, files = list(changed), set(filter(READS_THE_SOURCE.match, tests if is_in_product else ()))
+def affected(changed: set[Key], parts: dict, texts: dict[str, str], tests: set[str]) -> set[Key]:
+    """Returns the affected parts and files. `texts` has all modules, `parts` the product's."""
+    todo = [(path, name) for path, name in changed if name or path not in parts]
+    found, seen = set(), set(todo)
     while todo:
         path, name = todo.pop()
         file, users = PurePosixPath(path), set()
-        if name.endswith("()") or name == "*":
-            continue
-        if AFFECTS_ALL.fullmatch(path):
-            files |= tests
-        elif file.name == "conftest.py":
-            files |= {test for test in tests if test.startswith(f"{file.parent}/")}
-        elif file.suffix != ".py" or not path.startswith((*PRODUCT, "tests/")):
-            files |= mirror(path, tests) | {test for test in tests if file.name in texts[test]}
+        if AFFECTS_ALL.fullmatch(path) or file.name == "conftest.py":
+            folder = f"{file.parent}/" if file.name == "conftest.py" else ""
+            users = {(test, "") for test in tests if test.startswith(folder)}
+        elif not name and not file.name.startswith("__"):  # modules may open it by its name
+            users = {(at, "") for at in texts if at not in parts and file.name in texts[at]}
+        if not name and not (path.startswith("tests/") and file.suffix == ".py"):
+            found |= {(test, "") for test in mirror(path, tests)}
             package = next((f"{p}/" for p in file.parents if f"{p}/__init__.py" in parts), "/")
             found |= {(at, one) for at in parts if at.startswith(package) for one in parts[at]}
+        if (path, name) in changed and not name.endswith("()"):
+            found |= {(path, one) for one in parts.get(path, ())}
         for user, text in texts.items() if file.suffix == ".py" else ():
-            if name in text and (user == path or imports(text, path)):
-                users |= {(user, "")} if user not in parts else set()
-                for one, part in parts.get(user, {}).items():
-                    if name in part.words or (user == path and one.startswith(f"{name}.")):
+            if name.rstrip(")") in text and (user == path or imports(text, path)):
+                for one, (_, words) in parts.get(user, {"": (b"", {name})}).items():
+                    # Callers of a function enter it, unless they call it once, at their import.
+                    is_recorded = name.endswith("()") and (one.endswith("()") or not one)
+                    if not is_recorded and (name in words or one.startswith(f"{name}.")):
                         users.add((user, one))
-        todo += users - found
-        found |= users
-    return {key for key in found if key[1].endswith("()")}, files | tests & {at for at, _ in found}
+        todo += users - seen
+        seen |= users
+    return found | seen

@@ -4,36 +4,28 @@ import ast
 import hashlib
 import marshal
 from pathlib import Path
-from typing import Any, NamedTuple
 
-Key = tuple[str, str]  # a file, and the name of a part or "" for all of it
-Snapshot = dict[Key, bytes]
-PRODUCT = ("otp/", "ballot/")
+Key = tuple[str, str]
+"""A file and a part: a function like `Node.kill()`, a top-level name like `Node`, or "" for all."""
+Part = tuple[bytes, set[str]]  # the digest of its code, and the names that it uses
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 MARK = "try: __entered__[{}] = 1\nexcept NameError: pass"  # the name is gone while Python exits
-
-
-class Part(NamedTuple):
-    """A function such as `Node.kill()`, or what the top level binds to a name such as `Node`."""
-
-    digest: bytes
-    words: frozenset[str]
 
 
 def digest(value: object) -> bytes:
     return hashlib.sha256(value if isinstance(value, bytes) else ascii(value).encode()).digest()[:8]
 
 
-def compile_all(files: dict[str, bytes], numbers: Any, modules: Any, folder: Path) -> Snapshot:
-    """Writes the product's code to `folder`. Updates the functions' numbers and the `modules`."""
+def compile_all(files: dict[str, bytes], numbers: dict, modules: dict, folder: Path) -> dict:
+    """Writes the product's code to `folder`, and returns a snapshot: the digest of each `Key`."""
     snapshot = {}
     for path, data in sorted(files.items()):
-        if not (path.startswith(PRODUCT) and path.endswith(".py")):
-            snapshot[path, ""] = digest(data)
+        snapshot[path, ""] = digest(data)
+        if not (path.startswith(("otp/", "ballot/")) and path.endswith(".py")):
             continue
         if path not in modules or modules[path][0] != digest(data):
             modules[path] = digest(data), *split(path, data, numbers)
-        snapshot |= {(path, name): part.digest for name, part in modules[path][1].items()}
+        snapshot |= {(path, name): part[0] for name, part in modules[path][1].items()}
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_bytes(modules[path][2])
     return snapshot
@@ -50,6 +42,8 @@ def split(path: str, source: bytes, numbers: dict[Key, int]) -> tuple[dict[str, 
                 # Only its first caller enters it, so it counts as a value too.
                 tokens.setdefault(node.name, []).append(ast.dump(node))
             part = tokens.setdefault(f"{scope}{node.name}()", [])
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
+            part.append(f"{node.func.id}()")
         if isinstance(node, (*FUNCTIONS, ast.ClassDef)):
             scope += f"{node.name}."
         part.append(type(node) if isinstance(node, ast.AST | list) else node)
@@ -70,18 +64,21 @@ def split(path: str, source: bytes, numbers: dict[Key, int]) -> tuple[dict[str, 
                 origin = getattr(statement, "module", None), alias.name
                 tokens.setdefault(alias.asname or alias.name, []).extend(origin)
         else:
-            is_function = isinstance(statement, FUNCTIONS)
-            visit(statement, [] if is_function else tokens.setdefault(_bound(statement), []), "")
+            visit(statement, found := [], "")
+            for name in _bound(statement):
+                tokens.setdefault(name, []).extend(found)
     parts = {
-        name: Part(digest(part), frozenset(w for w in part if isinstance(w, str)))
+        name: (digest(part), {word for word in part if isinstance(word, str)})
         for name, part in tokens.items()
     }
     return parts, marshal.dumps(compile(tree, path, "exec", dont_inherit=True))
 
 
-def _bound(statement: ast.stmt) -> str:
-    """Returns the name that a statement binds, or `*` if that is not one plain name."""
+def _bound(statement: ast.stmt) -> list[str]:
+    """Returns the names that a statement binds to values, or `*` if it does something else."""
     match statement:
         case ast.ClassDef(name) | ast.Assign([ast.Name(name)]) | ast.AnnAssign(ast.Name(name)):
-            return name
-    return "*"
+            return [name]
+        case ast.Assign([ast.Tuple(targets)]):
+            return [getattr(target, "id", "*") for target in targets]
+    return [] if isinstance(statement, FUNCTIONS) else ["*"]

@@ -7,8 +7,8 @@ from tests.changed.sources import split
 
 LIMITS = """
 import os
-SIZE = 3
-DOUBLE = 2 * SIZE
+SIZE, SPARE = 3, 0
+DOUBLE = twice(SIZE)
 
 class Box:
     width = 1
@@ -18,6 +18,9 @@ class Box:
 @cache
 def table():
     return {1: 2}
+
+def twice(n):
+    return 2 * n
 
 def plain():
     return 1
@@ -29,7 +32,7 @@ FILES = {
     "otp/other.py": "DOUBLE = 1\ndef unrelated(): return DOUBLE\n",
     "otp/web/__init__.py": "",
     "otp/web/pages.py": "def render(): return 1\n",
-    "tests/support/gate.py": "",
+    "tests/support/gate.py": "PAGE, SCRIPT = 'docs/sites.md', HERE / 'echo.py'",
     "tests/support/workers.py": "from tests.support import gate\n",
     "tests/otp/conftest.py": "",
     "tests/otp/core/test_limits.py": "from otp.core import limits\nassert limits.SIZE\n",
@@ -37,13 +40,14 @@ FILES = {
     "tests/docs/test_docs.py": "",
 }
 TESTS = {path for path in FILES if "/test_" in path}
-OWN = {"Box.area()", "table()", "plain()"}
+OWN = {"Box.area()", "table()", "twice()", "plain()"}
 PARTS = {path: split(path, text.encode(), {})[0] for path, text in FILES.items() if path[0] == "o"}
 
 
 def effects(changed):
-    functions, tests = affected(changed, PARTS, FILES, TESTS)
-    return {name for _, name in functions}, {path.rpartition("/")[2] for path in tests}
+    found = affected(changed, PARTS, FILES, TESTS)
+    tests = {path.rpartition("/")[2] for path in TESTS if (path, "") in found}
+    return {name for _, name in found if name.endswith("()")}, tests
 
 
 @pytest.mark.parametrize(
@@ -53,7 +57,8 @@ def effects(changed):
         ("return 1", "return 1.0", {"plain()"}, set()),
         ("plain()", "plain(size=1)", {"plain()"}, set()),
         ("self.width", "-self.width", {"Box.area()"}, set()),
-        ("SIZE = 3", "SIZE = 4", {*OWN, "grow()"}, {"test_limits.py"}),
+        ("= 3, 0", "= 4, 0", {*OWN, "grow()"}, {"test_limits.py"}),
+        ("2 * n", "3 * n", {"twice()", "grow()"}, set()),
         ("width = 1", "width = 2", {*OWN, "build()"}, set()),
         (
             "width = 1",
@@ -84,6 +89,9 @@ def test_a_statement_that_leaves_its_block_is_a_change():
         ("tests/support/gate.py", set(), {"test_node.py"}),
         ("tests/otp/conftest.py", set(), {"test_node.py", "test_limits.py"}),
         ("requirements.lock", set(), {"test_node.py", "test_limits.py", "test_docs.py"}),
+        ("tests/support/echo.py", set(), {"test_node.py"}),
+        ("docs/sites.md", set(), {"test_node.py", "test_docs.py"}),
+        ("otp/core/limits.py", set(), set()),
         ("README.md", set(), {"test_docs.py"}),
         ("otp/web/templates/page.html", {"render()"}, {"test_node.py", "test_limits.py"}),
     ],

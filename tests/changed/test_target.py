@@ -1,6 +1,7 @@
 """The whole target, in a small repository with an environment of its own."""
 
 import os
+import pickle
 import shutil
 import signal
 import subprocess
@@ -44,6 +45,13 @@ def test_waits():
     if not os.path.exists("../waiting"):
         open("../waiting", "w").close()
         signal.pause()
+"""
+FINDS_ORPHANS = """
+import os, pytest
+@pytest.fixture(scope="session", autouse=True)
+def no_orphans():
+    yield
+    assert "ORPHAN" not in os.environ
 """
 
 
@@ -147,6 +155,9 @@ def test_a_recording_continues_with_the_file_at_which_it_was_stopped(project, nu
     (project.root / "tests/otp/test_waits.py").write_text(WAITS)
     with project.start("--record") as process:
         eventually((project.root.parent / "waiting").exists, within=60)
+        (record,) = project.root.parent.glob("venv/changed/*/record")
+        saved = {("tests/otp/test_big.py", "quick")}
+        eventually(lambda: saved <= set(pickle.loads(record.read_bytes())[1]), within=60)
         with project.start() as second:
             assert "another `make test-changed` is running" in second.communicate()[0]
         os.killpg(process.pid, number)
@@ -154,4 +165,13 @@ def test_a_recording_continues_with_the_file_at_which_it_was_stopped(project, nu
     assert process.returncode != 0
     code, lines = project.run("--record")
     assert (code, lines[-1]) == (0, "passed")
-    assert lines[0] in (files(1, 4, of=4)[0], files(2, 4, of=4)[0])
+    assert lines[0] in [files(due, 4, of=4)[0] for due in (1, 2, 3)]
+
+
+@pytest.mark.long
+def test_a_failure_at_the_end_of_a_session_counts_for_all_its_files(project):
+    (project.root / "tests/conftest.py").write_text(FINDS_ORPHANS)
+    leaks = "import os\ndef test_leak(): os.environ['ORPHAN'] = '1'\ndef test_more(): pass\n"
+    (project.root / "tests/otp/test_leak.py").write_text(leaks)
+    failed = "failed: tests/otp/test_leak.py tests/otp/test_near.py"
+    assert project.run("--record")[1][-1] == project.run()[1][-1] == failed
