@@ -247,8 +247,8 @@ class Copy(CopyServer):
         state = self.store.state()
         if state.voter and state.last == message.record.asleep and self.copy.role == "follower":
             self.copy.take(RecordRead(message.record))
-        elif self.copy.role == "writer" and self.node not in message.record.members:
-            self.perform(GetRecord())  # the election has moved while this node was cut off
+        elif self.copy.role == "writer" and message.record.epoch > state.promised:
+            self.perform(GetRecord())  # it was replaced while this node was cut off
 
     def _end_if_unused(self) -> None:
         if self._metrics:

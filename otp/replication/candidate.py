@@ -107,6 +107,7 @@ class WriterCandidate:
 
         # The record store.
         self._checked = True  # the record was read since the last `follow` or loss
+        self._is_read_outdated = False  # the answer on its way may be older than that `follow`
         self._known: Record | None = None  # the last one read; it only says whom to ask early
         self._reading_since: float | None = None
         self._read_seconds = 0.0  # how long the last read took
@@ -144,6 +145,7 @@ class WriterCandidate:
         self._start_again()
         self._effects.append(r.Watch(writer))
         self._checked = False  # perhaps the record names a newer writer
+        self._is_read_outdated = self._reading_since is not None  # a host merges the two reads
         self._read_record(now)
 
     def copy_down(self, node: str, now: float) -> None:
@@ -202,7 +204,8 @@ class WriterCandidate:
 
     def record_read(self, record: Record, now: float) -> None:
         """Handles the current record, which may name a new writer."""
-        self._checked = True
+        self._checked = not self._is_read_outdated
+        self._is_read_outdated = False
         self._known = record
         if self._reading_since is not None:
             self._read_seconds = now - self._reading_since

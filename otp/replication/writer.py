@@ -302,9 +302,12 @@ class WriterMachine:
     def _record_read(self, record: Record | None, now: float) -> None:
         """Passes the record to the take-over, and to the claim of the next epoch, if any."""
         serves = self.phase == "serve"
-        if serves and record and record.epoch > self.epoch and self.node not in holders(record):
+        if serves and record and record.epoch > self.epoch:
             # It was replaced while it was idle and cut off. No copy will ever tell it so.
-            raise Deposed(f"epoch {record.epoch} of {self.key} has no copy on {self.node}")
+            if self.node not in holders(record):
+                raise Deposed(f"epoch {record.epoch} of {self.key} has no copy on {self.node}")
+            if record.asleep is not None:
+                raise Deposed(f"{self.key} has fallen asleep in epoch {record.epoch}")
         if record is not None:
             for node, incarnation in record.incarnations.items():
                 self._note_incarnation(node, incarnation, now)

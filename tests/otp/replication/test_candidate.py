@@ -57,6 +57,17 @@ def test_it_takes_over_when_three_copies_have_lost_the_writer() -> None:
     assert copy.take(granted("f3")) == [TakeOverNow(RECORD)]
 
 
+def test_an_answer_that_may_be_older_than_its_question_is_not_the_last_one() -> None:
+    """Its writer may have named this copy and restarted as a follower. Nobody else would say so."""
+    copy = Copy()
+    assert copy.take(CopyDown("w")) == [GetRecord()]
+    assert Watch("w") in copy.take(WriterHeartbeat(KEY, 2, "w", 1, 2))  # sent before its exit
+    copy.take(RecordRead(RECORD))
+    assert copy.take(Tick(), now=101.0) == [GetRecord()]
+    copy.take(RecordRead(RECORD), now=101.0)
+    assert copy.take(Tick(), now=102.0) == []
+
+
 def test_the_others_wait_for_their_turn() -> None:
     copy = Copy()
     copy.take(CopyDown("w"))

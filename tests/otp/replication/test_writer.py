@@ -152,6 +152,14 @@ def test_an_idle_writer_stops_when_the_record_no_longer_has_its_node() -> None:
     assert isinstance(effect, Stopped)
 
 
+def test_an_idle_writer_stops_when_its_successor_has_put_the_log_to_sleep() -> None:
+    node = Node().serving()
+    replaced = msgspec.structs.replace(NEXT, epoch=4, writer=OTHERS[0], members=(*OTHERS, "w"))
+    assert node.take(RecordRead(replaced)) == []  # the successor will tell it
+    (effect,) = node.take(RecordRead(msgspec.structs.replace(replaced, asleep=START)))
+    assert isinstance(effect, Stopped)
+
+
 def test_two_followers_must_acknowledge_an_entry() -> None:
     node = Node().serving()
     for name in "abc":
