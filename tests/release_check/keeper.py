@@ -5,7 +5,6 @@ The runner holds the other end of stdin, so the step also ends if the runner get
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import subprocess
@@ -16,7 +15,8 @@ from multiprocessing.connection import wait
 
 import psutil
 
-PR_SET_CHILD_SUBREAPER = 36
+from otp.core.system.linux import become_subreaper
+
 POLL_SECONDS = 0.02
 GRACE_SECONDS = 20
 STOPPED = 128 + signal.SIGTERM
@@ -53,8 +53,7 @@ def stop_descendants() -> None:
 
 def main(command: str) -> int:
     # Orphans become our children, so we also find those that have started their own session.
-    if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), "cannot adopt the orphans of the step")
+    become_subreaper()
 
     # A background job of a script ignores these signals, but tests send them.
     for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
