@@ -22,6 +22,7 @@ from otp.copies.disks import is_on_disk
 from otp.core import short_path
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
+from tests.support.mistakes import MistakesFile
 from tests.support.orphans import describe, mark_session, survivors
 from tests.support.shared_node import Grow, SharedNode
 
@@ -93,6 +94,20 @@ def no_orphans() -> Iterator[None]:
             process.kill()
     if report:
         pytest.fail("processes left running:\n" + "\n".join(report), pytrace=False)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def mistakes() -> Iterator[MistakesFile]:
+    """Where all nodes of this process note the exceptions that they have contained."""
+    with MistakesFile() as file:
+        yield file
+
+
+@pytest.fixture(autouse=True)
+def no_mistakes(mistakes: MistakesFile) -> Iterator[None]:
+    """Fails a test during which a node has survived a bug. One that plants it calls `take`."""
+    yield
+    mistakes.check()
 
 
 @pytest.fixture(scope="session")

@@ -63,7 +63,8 @@ def fixed_options(options: NodeOptions) -> dict[str, str]:
         if not alerts.get("frequent_restarts"):  # a running node may be older than this field
             alerts.pop("frequent_restarts", None)
         fixed["alerts"] = str(zlib.crc32(msgspec.json.encode(alerts)))
-    return {**fixed, "logs": repr(options.logs or LogOptions())}
+    # A running node may be older than `on_stall`.
+    return {**fixed, "logs": repr(options.logs or LogOptions()).replace(", on_stall='wait'", "")}
 
 
 def _cluster_text(cluster: object) -> str:

@@ -25,6 +25,8 @@ from otp.cluster.report import Reporter
 from otp.cluster.risk import LeaseRisk, size_notes
 from otp.cluster.session import Listener, Session, member_of
 from otp.core.cluster import ClusterView, NodeReport
+from otp.core.contained_reactor import contained_callbacks
+from otp.core.containment import contained_calls, critical
 from otp.core.frames import Failure, NodeConfig
 from otp.core.reactor import Reactor, Timer
 from otp.core.reports import NodeFault, Report, RunSkipped
@@ -126,11 +128,14 @@ class ClusterManager:
         self._is_on_kubernetes = bool(config.cluster.kubernetes)
         self._discovery = Discovery(member_of(config), encrypted=config.is_encrypted)
         self._session = new_session(config, self._reactor, self)
-        self._history = history
+        self._history = contained_calls(history)
         history.publish = self._session.poke
         self._switch = new_switch()
-        self._reporter = new_reporter(
-            self._reactor, supervisors, ask, changed=self._session.poke, run_dir=config.run_dir
+        timers = contained_callbacks(self._reactor)
+        self._reporter = contained_calls(
+            new_reporter(
+                timers, supervisors, ask, changed=self._session.poke, run_dir=config.run_dir
+            )
         )
         self._board = Board()
         self._last_claim = Claim()
@@ -187,7 +192,7 @@ class ClusterManager:
         return replace(
             self._last_claim,
             runs=runs,
-            jobs=self._history.unshared(),
+            jobs=self._history.unshared() or {},
             peer_boards=self._routes.peer_boards,
             report=self._reporter.current,
         )
@@ -313,6 +318,7 @@ class ClusterManager:
                     return Guard(self._switch, sibling.guard.fence)
         return Guard(self._switch, fence)
 
+    @critical
     def start_by_hand(
         self, address: str, start: Callable[[Respond], None], respond: Respond
     ) -> None:
@@ -433,6 +439,7 @@ class ClusterManager:
         self._activating.add(address)
         self._supervisors.request(child.parent.pid, Activate(child.id), answered)
 
+    @critical
     def _stand_back(self, address: str, reason: State) -> None:
         now = self._reactor.now()
         if not self._placement.must_stop(address, now):

@@ -17,6 +17,7 @@ from otp.cluster import messages
 from otp.cluster.board import Board, Claim, Member
 from otp.cluster.enforcer import now
 from otp.cluster.rule import HAND_OVER_SECONDS_MAX, KILL, STOP
+from otp.core.containment import critical
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor, Timer
 from otp.core.system.frozen import python_command
@@ -113,6 +114,7 @@ class Session:
         )
         self._send(setup)
 
+    @critical
     def poke(self) -> None:
         """Makes the lease holder ask for the claim now, instead of at the next renewal."""
         if not self._is_poked:

@@ -7,11 +7,13 @@ there, so that all messages of a round leave in one write. Callbacks must not bl
 
 from __future__ import annotations
 
+import errno
 import heapq
 import itertools
 import select
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 Callback = Callable[[], None]
@@ -21,6 +23,8 @@ EVENTS_MAX = 1023
 """The most events in one round: the default of `epoll.poll`."""
 SWEEP_SLACK = 64
 """Cancelled timers are removed when the heap has doubled, and grown by this many more."""
+WATCH_RETRY_SECONDS = 0.1
+"""The pause before epoll is asked again to watch a source for which it had no room."""
 if hasattr(select, "epoll"):  # other systems import this module, but run no loop
     _CLOSED = select.EPOLLHUP | select.EPOLLERR
     _READ = select.EPOLLIN | select.EPOLLRDHUP | _CLOSED
@@ -66,6 +70,7 @@ class Reactor:
         self._paused: set[int] = set()
         self._read_order: dict[int, int] = {}
         self._forgotten: set[int] = set()
+        self._unwatched: set[int] = set()  # epoll has refused a change, which a timer makes up for
         self._timers: list[tuple[float, int, Timer]] = []
         self._sweep_at = SWEEP_SLACK
         self._sequence = itertools.count()
@@ -90,7 +95,31 @@ class Reactor:
         known = fd in self._readers
         self._readers[fd] = callback
         if not known:
-            self._epoll.register(fd, _READ)
+            self._control(self._epoll.register, fd, _READ)
+
+    def require_watched(self, source: HasFileno) -> None:
+        """Raises OSError if the calls for a source are late, since the kernel lacks memory."""
+        if source.fileno() in self._unwatched:
+            raise OSError(errno.ENOMEM, "epoll lacks memory, or `max_user_watches` is too low")
+
+    def _control(self, change: Callable[..., None], fd: int, *events: int) -> None:
+        """Changes what epoll watches, now or later. No caller could undo its work half way."""
+        if fd in self._unwatched:
+            return
+        try:
+            change(fd, *events)
+        except OSError as error:
+            if error.errno not in (errno.ENOMEM, errno.ENOSPC):
+                raise
+            self._unwatched.add(fd)
+            self.after(WATCH_RETRY_SECONDS, lambda: self._watch_again(fd))
+
+    def _watch_again(self, fd: int) -> None:
+        self._unwatched.remove(fd)
+        with suppress(OSError):  # it was never watched, or is closed
+            self._epoll.unregister(fd)
+        if fd in self._readers or fd in self._writers:
+            self._control(self._epoll.register, fd, self._events(fd))
 
     def write(self, source: HasFileno, callback: Callback | None) -> None:
         """Calls `callback` whenever the source can be written to, until it is set to None.
@@ -104,7 +133,7 @@ class Reactor:
             del self._writers[fd]
         else:
             self._writers[fd] = callback
-        self._epoll.modify(fd, self._events(fd))
+        self._control(self._epoll.modify, fd, self._events(fd))
 
     def pause(self, source: HasFileno, paused: bool) -> None:
         """Stops or resumes the calls for data to read. A closed source is still reported."""
@@ -112,10 +141,10 @@ class Reactor:
         if fd not in self._readers or (fd in self._paused) == paused:
             return
         (self._paused.add if paused else self._paused.discard)(fd)
-        self._epoll.modify(fd, self._events(fd))
+        self._control(self._epoll.modify, fd, self._events(fd))
 
     def _events(self, fd: int) -> int:
-        reading = _CLOSED if fd in self._paused else _READ
+        reading = _CLOSED if fd in self._paused or fd not in self._readers else _READ
         return reading | (select.EPOLLOUT if fd in self._writers else 0)
 
     def when_writable(self, source: HasFileno, callback: Callback | None) -> None:
@@ -123,19 +152,19 @@ class Reactor:
         fd = source.fileno()
         if callback is None:
             if self._writers.pop(fd, None) is not None:
-                self._epoll.unregister(fd)
+                self._control(self._epoll.unregister, fd)
         elif fd not in self._writers:
             self._writers[fd] = callback
-            self._epoll.register(fd, select.EPOLLOUT)
+            self._control(self._epoll.register, fd, select.EPOLLOUT)
 
     def forget(self, source: HasFileno) -> None:
         """Removes all callbacks of a source. Must be called before the source is closed."""
         fd = source.fileno()
-        self._writers.pop(fd, None)
+        writer = self._writers.pop(fd, None)
         self._paused.discard(fd)
         self._read_order.pop(fd, None)
-        if self._readers.pop(fd, None) is not None:
-            self._epoll.unregister(fd)
+        if self._readers.pop(fd, writer) is not None:
+            self._control(self._epoll.unregister, fd)
             self._forgotten.add(fd)
 
     def after(self, seconds: float, callback: Callback) -> Timer:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from otp.core.cluster import ClusterView
+from otp.core.contained_reactor import contained_callbacks
 from otp.core.jobs import LOST, OK, UNKNOWN, JobInfo, JobRecord, JobsView, Result, RunRecord, merged
 from otp.core.messages import NORMAL, Reason
 from otp.core.reactor import Timer
@@ -70,7 +71,7 @@ class JobHistory:
     ) -> None:
         self._saves_failures = saves_failures
         self._supervisors = supervisors
-        self._reactor = supervisors.reactor
+        self._reactor = contained_callbacks(supervisors.reactor)
         self._spawner = spawner
         self._file = file
         self._wall_clock = wall_clock

@@ -6,6 +6,7 @@ import random
 import time
 from collections.abc import Callable
 
+from otp.core.containment import Contained, contained
 from otp.core.frames import Failure
 from otp.core.reactor import Reactor
 from otp.core.reports import Report, RunSkipped
@@ -91,7 +92,7 @@ class Schedules:
 
     def start(self) -> None:
         """Waits for the next full minute, and goes on until the node exits."""
-        self._reactor.after(60 - time.time() % 60, self._check)
+        self._reactor.after(60 - time.time() % 60, Contained(self._check, lambda _: self.start()))
 
     def _check(self) -> None:
         before = self._checked
@@ -99,22 +100,27 @@ class Schedules:
         jump = now - before
         if jump > 0 or -jump > CLOCK_JUMP_MINUTES_MAX:
             self._checked = now
-        singletons = self._supervisors.singletons
         for supervisor in list(self._supervisors.all()):
             for child in supervisor.scheduled():
-                address = supervisor.address_of(child.id)
-                if singletons is not None and singletons.singleton_of(address):
-                    self._last_runs.forget(address, child)
-                    continue  # see `otp.cluster.jobs`
-                if child.missed == "run":
-                    if self._last_runs.is_due(address, child, now) and supervisor.has_started:
-                        self._catch_up(supervisor, child, now)
-                elif (
-                    0 < jump <= CLOCK_JUMP_MINUTES_MAX
-                    and next_run(child.schedule, child.timezone, before) <= now
-                ):
-                    self._run_soon(supervisor, child)
+                with contained():  # the other jobs still run
+                    self._check_job(supervisor, child, before, now)
         self.start()
+
+    def _check_job(
+        self, supervisor: RunningSupervisor, child: WireChild, before: int, now: int
+    ) -> None:
+        address = supervisor.address_of(child.id)
+        singletons = self._supervisors.singletons
+        if singletons is not None and singletons.singleton_of(address):
+            self._last_runs.forget(address, child)  # see `otp.cluster.jobs`
+        elif child.missed == "run":
+            if self._last_runs.is_due(address, child, now) and supervisor.has_started:
+                self._catch_up(supervisor, child, now)
+        elif (
+            0 < now - before <= CLOCK_JUMP_MINUTES_MAX
+            and next_run(child.schedule, child.timezone, before) <= now
+        ):
+            self._run_soon(supervisor, child)
 
     def _run_soon(self, supervisor: RunningSupervisor, child: WireChild) -> None:
         """Runs a job now, or within its `random_delay`."""
@@ -140,7 +146,7 @@ class Schedules:
 
     def _after_delay(self, child: WireChild, action: Callable[[], None]) -> None:
         if child.random_delay:
-            self._reactor.after(child.random_delay * random.random(), action)
+            self._reactor.after(child.random_delay * random.random(), Contained(action))
         else:
             action()
 

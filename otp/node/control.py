@@ -14,13 +14,14 @@ from typing import Any
 import msgspec
 
 from otp.core.codec import decode_envelope, encode, encode_answer
+from otp.core.containment import contained
 from otp.core.frames import INFO, Envelope, Failure
 from otp.core.reactor import Reactor, Timer
 from otp.core.reports import Report
 from otp.core.requests import NodeRequest, RecentReports, Subscribe, SupervisorRequest
 from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import FrameSocket, ProtocolError, accept_connections, is_same_user
-from otp.supervisor.calls import Respond
+from otp.supervisor.calls import Respond, failing
 
 REPORTS_MAX = 1_000
 """How many reports a node keeps for `otp events` and `otp top`."""
@@ -107,9 +108,9 @@ class ControlServer:
     def add(self, sock: socket.socket) -> ControlClient:
         """Serve a connection that exists already."""
         client = ControlClient(FrameSocket(sock))
-        self._clients[client] = None
         # A client may react to a message of a worker, so messages of workers are read first.
         self._reactor.read(client.channel, lambda: self._read(client), order=CLIENT_READ_ORDER)
+        self._clients[client] = None
         return client
 
     def send(self, client: ControlClient, envelope: Envelope) -> None:
@@ -173,10 +174,11 @@ class ControlServer:
         self._reactor.write(client.channel, None if done else lambda: self._flush(client))
 
     def _accepted(self, sock: socket.socket, address: object) -> None:
-        if len(self._clients) >= CLIENTS_MAX or not is_same_user(sock):
-            sock.close()
-            return
-        self.add(sock)
+        with contained(lambda _: sock.close()):
+            if len(self._clients) < CLIENTS_MAX and is_same_user(sock):
+                self.add(sock)
+            else:
+                sock.close()
 
     def _read(self, client: ControlClient) -> None:
         try:
@@ -201,13 +203,14 @@ class ControlServer:
         except (ValueError, RecursionError) as error:
             respond(Failure("undecodable", f"invalid control request: {error}"))
             return
-        if isinstance(request, RecentReports):
-            client.subscribed |= request.follow
-            respond([msgspec.Raw(body) for body in self.history.last(request.count)])
-            return
-        if isinstance(request, Subscribe):
-            client.subscribed = True
-        self._handle(client, envelope.to or "/", request, respond)
+        with contained(failing(respond)):
+            if isinstance(request, RecentReports):
+                client.subscribed |= request.follow
+                respond([msgspec.Raw(body) for body in self.history.last(request.count)])
+                return
+            if isinstance(request, Subscribe):
+                client.subscribed = True
+            self._handle(client, envelope.to or "/", request, respond)
 
     def _close(self, client: ControlClient) -> None:
         if client not in self._clients:

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Callable
 
 from otp.core.codec import encode, encode_frame
+from otp.core.containment import contained
 from otp.core.frames import (
     ERROR,
     HELLO,
@@ -70,10 +71,11 @@ class LaneBroker:
         if isinstance(target, Failure):
             self._refuse(process, ref, target)
             return
-        ours, theirs = socket.socketpair()
-        with ours, theirs:
-            self._spawner.send(target, LaneOffered(process.pid), (theirs.fileno(),))
-            self._spawner.send(process, LaneOpened(ref, target.pid), (ours.fileno(),))
+        with self._refusing(process, ref):
+            ours, theirs = socket.socketpair()
+            with ours, theirs:
+                self._spawner.send(target, LaneOffered(process.pid), (theirs.fileno(),))
+                self._spawner.send(process, LaneOpened(ref, target.pid), (ours.fileno(),))
 
     def _target(self, to: str) -> ChildProcess | Failure:
         """The worker with this address, or why it can have no lane."""
@@ -104,7 +106,8 @@ class LaneBroker:
         with sock:
             if process is not None:
                 opened = LaneOpened(ref, pid, remote=True)
-                self._spawner.send(process, opened, (sock.fileno(),))
+                with self._refusing(process, ref):
+                    self._spawner.send(process, opened, (sock.fileno(),))
 
     def failed(self, number: int, failure: Failure) -> None:
         """The mailroom could not connect."""
@@ -119,7 +122,7 @@ class LaneBroker:
             reply = Envelope(ERROR, frm, self._node, body=encode(target))
         else:
             reply = Envelope(HELLO, frm, target.pid)
-        with sock:
+        with sock, contained():  # the other end notices that the lane is closed
             sock.setblocking(False)
             with contextlib.suppress(OSError):  # closed already: the other end notices
                 sock.send(with_length(encode_frame(reply)))  # it fits into the empty buffer
@@ -137,6 +140,9 @@ class LaneBroker:
         self._dials = {}
         for process, ref in dials.values():
             self._refuse(process, ref, Failure("disconnected", "the mailroom exited"))
+
+    def _refusing(self, process: ChildProcess, ref: int) -> contained:
+        return contained(lambda problem: self._refuse(process, ref, Failure("overloaded", problem)))
 
     def _refuse(self, process: ChildProcess, ref: int, failure: Failure) -> None:
         self._spawner.send(process, LaneRefused(ref, failure))

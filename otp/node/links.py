@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from otp.core.containment import critical
 from otp.core.frames import (
     DEMONITOR,
     DOWN,
@@ -177,6 +178,7 @@ class Links:
             [key for key in keys if self._entries[key].links(process, pid or target)]
         )
 
+    @critical
     def _add(self, kind: int, key: Key, target: str, pid: str | None, holder: str) -> list[Effect]:
         if key in self._entries:
             return []
@@ -200,6 +202,7 @@ class Links:
             return [Envelope(kind, f"node@{holder}", *key, via=target)]
         return [Envelope(kind, target, *key)] if is_remote else []
 
+    @critical
     def _remove(self, keys: list[Key]) -> list[Effect]:
         removed = [entry for key in keys if (entry := self._drop(key)) is not None]
         return [entry.removal() for entry in removed if entry.node != self._node]
@@ -221,6 +224,7 @@ class Links:
                 out.append(entry.removal())
         return out
 
+    @critical
     def end(self, frm: str, ref: int, message: Down | Exit | None) -> list[Effect]:
         """The other node ended an entry, because a process there exited or removed it."""
         entry = self._drop((frm, ref))

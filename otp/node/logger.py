@@ -14,9 +14,12 @@ from collections.abc import Callable
 
 import msgspec
 
+from otp.core.contained_reactor import contained_callbacks
+from otp.core.containment import contained
 from otp.core.frames import (
     CaptureOutput,
     Control,
+    DiskStalled,
     FromLogger,
     LineMatched,
     LinesDropped,
@@ -116,9 +119,10 @@ class LoggerManager:
         self._captured: dict[int, _CapturedOutput] = {}
         self._reasons = LoggedReasons()
         self._spawned_at: dict[ChildProcess, float] = {}  # programs whose start is not reported yet
-        self._stderr = NonBlockingStream(reactor, 2)
+        self._stderr = NonBlockingStream(contained_callbacks(reactor), 2)
         self._waiting: deque[LogReport] = deque()
         self.dropped = DroppedLines()
+        self.stalled_folder = ""
         self._serial = 0
         self._crashed_on = (0, 0)  # the report that the last logger did not finish, and how often
 
@@ -139,7 +143,7 @@ class LoggerManager:
         self.capturing = False
         for report in self._waiting:
             if report.line:
-                self._write(report.line)
+                self.write(report.line)
         self._waiting.clear()
         self._stderr.finish(FLUSH_SECONDS_MAX)
         for captured in self._captured.values():
@@ -153,7 +157,11 @@ class LoggerManager:
         self._process = process
         process.on_message = self._receive
         name = self._config.name
-        self._send(LoggerConfig(name, self._logs, reports_drops=True, reports_unfinished=True))
+        self._send(
+            LoggerConfig(
+                name, self._logs, reports_drops=True, reports_unfinished=True, reports_stalls=True
+            )
+        )
         for serial, captured in self._captured.items():
             captured.unfinished.clear()  # they were lost with the last logger
             self._capture(captured)
@@ -179,29 +187,33 @@ class LoggerManager:
 
     def _receive(self, frame: bytes) -> bool:
         """Handle a control message of the logger. False for those that every worker sends."""
-        match _decode(frame):
-            case OutputRead(serial):
-                if (captured := self._captured.pop(serial, None)) is not None:
-                    captured.close()
-            case ReportsLogged(serial):
-                while self._waiting and self._waiting[0].serial <= serial:
-                    self._waiting.popleft()
-            case LoggerProblem(text):
-                self._report_problem(text)
-            case LinesDropped() as message:
-                self.dropped.add(message, time.monotonic())
-            case LineMatched(serial, is_unfinished=is_unfinished):
-                captured = self._captured.get(serial)
-                if captured is not None and captured.process.health is not None:
-                    if is_unfinished:
-                        captured.process.health.has_unfinished_match = True
-                    else:
-                        captured.process.health.line_matched()
-            case UnfinishedChanged(serial, path, stream, at, text):
-                if (captured := self._captured.get(serial)) is not None:
-                    captured.unfinished[stream] = UnfinishedLine(serial, path, stream, at, text)
-            case _:
-                return False
+        message = _decode(frame)
+        with contained():
+            match message:
+                case OutputRead(serial):
+                    if (captured := self._captured.pop(serial, None)) is not None:
+                        captured.close()
+                case ReportsLogged(serial):
+                    while self._waiting and self._waiting[0].serial <= serial:
+                        self._waiting.popleft()
+                case LoggerProblem(text):
+                    self._report_problem(text)
+                case DiskStalled(folder):
+                    self.stalled_folder = folder
+                case LinesDropped():
+                    self.dropped.add(message, time.monotonic())
+                case LineMatched(serial, is_unfinished=is_unfinished):
+                    captured = self._captured.get(serial)
+                    if captured is not None and captured.process.health is not None:
+                        if is_unfinished:
+                            captured.process.health.unfinished_line_matched()
+                        else:
+                            captured.process.health.line_matched()
+                case UnfinishedChanged(serial, path, stream, at, text):
+                    if (captured := self._captured.get(serial)) is not None:
+                        captured.unfinished[stream] = UnfinishedLine(serial, path, stream, at, text)
+                case _:
+                    return False
         return True
 
     def _drop_harmful_report(self) -> None:
@@ -275,6 +287,7 @@ class LoggerManager:
         """The logger reads the rest of the output."""
         if process.spec.kind == "logger":
             self._process = None
+            self.stalled_folder = ""
             self._drop_harmful_report()
         captured = self._captured.get(process.serial)
         if captured is None:
@@ -284,6 +297,13 @@ class LoggerManager:
         self._send(OutputClosed(process.serial))
         if sum(one.exited for one in self._captured.values()) > UNREAD_MAX:
             self._replace(f"it has not read the output of {UNREAD_MAX} exited children")
+
+    def abandon(self, process: ChildProcess) -> None:
+        """Closes the node's pipes of a process, if `process_exited` has failed."""
+        self._spawned_at.pop(process, None)
+        if (captured := self._captured.pop(process.serial, None)) is not None:
+            captured.close()
+            self._send(OutputClosed(process.serial))
 
     # ------------------------------------------------------------ reports
 
@@ -319,7 +339,7 @@ class LoggerManager:
     def _log(self, path: str, at: float, line: str, sentence: str) -> None:
         if not self.capturing:
             if line:
-                self._write(line)
+                self.write(line)
             return
         self._serial += 1
         report = LogReport(self._serial, path, at, line, sentence)
@@ -329,7 +349,8 @@ class LoggerManager:
             self._stderr.dropped += 1
         self._send(report)
 
-    def _write(self, line: str) -> None:
+    def write(self, line: str) -> None:
+        """Write a line to stderr, without the logger."""
         self._stderr.write(line.encode(errors="backslashreplace") + b"\n")
 
 

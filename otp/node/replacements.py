@@ -10,6 +10,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 
+from otp.core.containment import critical
 from otp.core.frames import (
     STATE_BYTES_MAX,
     Alias,
@@ -68,6 +69,7 @@ class Replacements:
         self._current.append(replacement)
         self._unreleased[replacement] = []
 
+    @critical
     def hold(self, replacement: Replacement) -> None:
         old = replacement.old
         names = self._addresses.addresses(old.pid)
@@ -109,6 +111,7 @@ class Replacements:
             old.control.accept_fds()
             self._spawner.send(old, YieldLanes())
 
+    @critical
     def release(self, replacement: Replacement) -> None:
         if (waiting := self._unreleased.pop(replacement, None)) is None:
             return
@@ -158,6 +161,7 @@ class Replacements:
         processes = self._spawner.processes.values()
         return any(one.pid == pid and one.stopping for one in processes)
 
+    @critical
     def end(self, replacement: Replacement) -> None:
         self.release(replacement)
         self._current.remove(replacement)

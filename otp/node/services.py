@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from otp.core.containment import Contained
 from otp.core.frames import Failure, NodeConfig
 from otp.core.reports import GaveUp, Report
 from otp.core.system.safe_paths import remove_file
@@ -94,7 +95,8 @@ class Retries:
     def _wait(self, id: str) -> None:
         pause = self._pauses.get(id, PAUSE_SECONDS_MIN)
         self._pauses[id] = min(2 * pause, PAUSE_SECONDS_MAX)
-        self._supervisors.reactor.after(pause, partial(self._start, id))
+        start = Contained(partial(self._start, id), lambda _: self._wait(id))
+        self._supervisors.reactor.after(pause, start)
 
     def _start(self, id: str) -> None:
         is_current = self._root in self._supervisors.roots  # a new zygote gets new services

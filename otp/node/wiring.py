@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 from msgspec.structs import replace
 
 from otp.core.cluster import ClusterView
+from otp.core.containment import contained
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor
 from otp.core.reports import Report, RunSkipped
-from otp.core.requests import Conditions, UnfinishedLine
+from otp.core.requests import Condition, Conditions, UnfinishedLine
 from otp.core.system.kill_switch import Guard
 from otp.jobs.history import JobHistory
 from otp.node.mailroom import MailroomManager
@@ -157,21 +158,21 @@ class Parts:
     def report(self, report: Report) -> None:
         """Takes the reports of the parts that start scheduled jobs."""
         if isinstance(report, RunSkipped):
-            self.jobs.skipped(report)
+            with contained():
+                self.jobs.skipped(report)
         self._node.report(report)
 
     def _is_declared(self, address: str) -> bool:
         return self.supervisors.declared_at(address) is not None
 
     def _conditions(self) -> Conditions:
+        found: list[Condition] = []
+        parts: list[Any] = [*self.supervisors.roots, self.updates, self.cluster]
+        for part in filter(None, parts):
+            with contained():  # the warning about its failure must still get through
+                found += part.conditions()
         own = self._node.conditions()
-        found = [*own.found]
-        for root in self.supervisors.roots:
-            found += root.conditions()
-        found += self.updates.conditions()
-        if self.cluster is not None:
-            found += self.cluster.conditions()
-        return replace(own, found=tuple(found))
+        return replace(own, found=(*own.found, *found))
 
     def _cluster_view(self) -> ClusterView | None:
         return None if self.cluster is None else self.cluster.view()
@@ -207,7 +208,8 @@ class Parts:
 
     def waits_for_fork_server(self, process: ChildProcess) -> None:
         if self.releases is not None:
-            self.releases.start_server_for(process)
+            with contained(lambda problem: self.spawner.give_up_on(process, problem)):
+                self.releases.start_server_for(process)
 
     def stopping(self, process: ChildProcess) -> None:
         self._node.process_serves(process, serves=False)

@@ -24,6 +24,7 @@ from otp.core.marker import CODE
 from otp.core.release import Code
 from otp.core.system import safe_paths
 from otp.core.system.files import replacing
+from otp.core.system.folder_writes import watched
 from otp.releases.permissions import Barrier
 
 SOURCES = ".sources"
@@ -64,11 +65,12 @@ def file_for(run_dir: str, hash: str) -> str:
 def write_release(file: str, index: Index, sources: Sequence[bytes]) -> None:
     """Stores a release, completely or not at all. Raises OSError."""
     run_dir = os.path.dirname(os.path.dirname(file))
-    with _own_folder(run_dir) as folder, contextlib.suppress(FileExistsError):
-        os.mkdir(CODE, 0o700, dir_fd=folder)
-    encoded = msgspec.msgpack.encode(index)
-    digests = " ".join(map(digest, sources)).encode()
-    write(file, (_SIZES.pack(len(encoded), len(digests)), encoded, digests, *sources))
+    with watched(run_dir):
+        with _own_folder(run_dir) as folder, contextlib.suppress(FileExistsError):
+            os.mkdir(CODE, 0o700, dir_fd=folder)
+        encoded = msgspec.msgpack.encode(index)
+        digests = " ".join(map(digest, sources)).encode()
+        write(file, (_SIZES.pack(len(encoded), len(digests)), encoded, digests, *sources))
 
 
 class Archive:
@@ -124,9 +126,8 @@ def _digests(file: str) -> list[str]:
 
 
 def pin(run_dir: str) -> None:
-    """Ends `Code.rereads`: from now on, new interpreters get the saved sources too."""
-    with contextlib.suppress(OSError):
-        write(os.path.join(run_dir, CODE, _PINNED), ())
+    """Ends `Code.rereads`: new interpreters get the saved sources too. Raises OSError."""
+    write(os.path.join(run_dir, CODE, _PINNED), ())
 
 
 def is_pinned(code: Code) -> bool:
@@ -135,10 +136,11 @@ def is_pinned(code: Code) -> bool:
 
 
 def mark_deploy(code: Code) -> None:
-    """Records that the unsaved sources now in this release's folders belong to another release."""
-    if not code.file:  # the mark would land in the working directory
-        return
-    with contextlib.suppress(OSError):
+    """Records that the unsaved sources now in this release's folders belong to another release.
+
+    Raises OSError.
+    """
+    if code.file:  # else the mark would land in the working directory
         write(code.file + _DEPLOYED, ())
 
 

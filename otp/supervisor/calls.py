@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Any, Literal
 
+from otp.core.containment import Recover, contained
 from otp.core.frames import Failure
 from otp.core.reactor import Reactor, Timer
 from otp.core.requests import (
@@ -25,6 +26,11 @@ QUERY_WAIT_SECONDS = 24.0
 slow restart, but leaves time to reach a client that gives up after 30 seconds."""
 SPEC_WAIT_SECONDS = 1.0
 """The same for the spec of a running child, which commands ask for with a short timeout."""
+
+
+def failing(respond: Respond) -> Recover:
+    """Returns what answers a request after an exception. Only the first answer to it counts."""
+    return lambda problem: respond(Failure("supervisor", f"internal_error: {problem}"))
 
 
 class OpenCalls:
@@ -71,7 +77,8 @@ class OpenCalls:
         """Answers the requests of supervisors that no longer exist."""
         # Take all of them first, since a reply may lead to a new request.
         for _, respond in [*map(self.take, [*self._open])]:
-            respond(failure)
+            with contained():
+                respond(failure)
 
 
 def reply_to(request: Any, result: e.Result, supervisor: RunningSupervisor) -> Any:

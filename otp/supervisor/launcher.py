@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otp.core.containment import Mistake, converted
 from otp.core.messages import Reason
 from otp.core.reports import NodeFault
 from otp.core.requests import StartDynamic
@@ -73,48 +74,58 @@ class Launcher:
         path = supervisor.path_of(id)
         address = supervisor.address_of(id)
 
-        # A child of a release may have to start with the spec of that release.
-        release, declared = self._release_for(spec, address, start)
-        # Dynamic children share one spec, which has the address of their supervisor.
-        spec_address = supervisor.address if start.label else address
-        if release is not None and spec_address in release.specs:
-            spec = release.specs[spec_address]
-            declared = spec
+        # All that can fail comes before `Spawn`, after which the supervisor must get a process.
+        try:
+            with converted(Mistake):
+                # A child of a release may have to start with the spec of that release.
+                release, declared = self._release_for(spec, address, start)
+                # Dynamic children share one spec, which has the address of their supervisor.
+                spec_address = supervisor.address if start.label else address
+                if release is not None and spec_address in release.specs:
+                    spec = release.specs[spec_address]
+                    declared = spec
 
-        # Each start reads the child's env files again.
-        extra = start.args if isinstance(start.args, bytes) else spec.extra
-        spec, problem = self._for_start(self._folder.applied_to(spec), release)
-        if problem:
-            self._observer.report(NodeFault(path, time.time(), problem))
+                # Each start reads the child's env files again.
+                extra = start.args if isinstance(start.args, bytes) else spec.extra
+                spec, problem = self._for_start(self._folder.applied_to(spec), release)
+                if problem:
+                    self._observer.report(NodeFault(path, time.time(), problem))
 
-        for held in list(self._spawner.sockets.users):
-            if held != spec.socket:  # an earlier spec of the child may have had this socket
-                self._spawner.sockets.release(held, address)
+                for held in list(self._spawner.sockets.users):
+                    if held != spec.socket:  # an earlier spec of the child may have had it
+                        self._spawner.sockets.release(held, address)
 
-        # A deployed release has its own fork server and variables.
-        server = ""
-        environ = None
-        if self._releases is not None and release is not None:
-            server = self._releases.fork_server(spec, release)
-            environ = self._releases.inherited(spec, release)
+                # A deployed release has its own fork server and variables.
+                server = ""
+                environ = None
+                if self._releases is not None and release is not None:
+                    server = self._releases.fork_server(spec, release)
+                    environ = self._releases.inherited(spec, release)
 
-        process, mailbox = self._spawner.spawn(
-            spec,
-            address,
-            owner,
-            extra=extra,
-            reserved=reserved,
-            fork_server=server,
-            environ=environ,
-            singleton=spec.singleton or supervisor.is_in_singleton,
-        )
+                folder = real_folder(spec) or self._folder.real
+                links = links_of(spec, folder)
+        except Mistake as error:
+            process = self._spawner.failed_start(spec, address, owner, error)
+            mailbox = None
+        else:
+            process, mailbox = self._spawner.spawn(
+                spec,
+                address,
+                owner,
+                extra=extra,
+                reserved=reserved,
+                fork_server=server,
+                environ=environ,
+                singleton=spec.singleton or supervisor.is_in_singleton,
+            )
 
-        # Record what it was started with, so that an update can tell what has changed.
-        process.release = release
-        process.declared = declared
+            # Record what it was started with, so that an update can tell what has changed.
+            process.release = release
+            process.declared = declared
+            process.folder = folder
+            process.links = links
+
         process.path = path
-        process.folder = real_folder(spec) or self._folder.real
-        process.links = links_of(spec, process.folder)
         process.key = supervisor._labels.key_of(start.label)
         return process, mailbox
 

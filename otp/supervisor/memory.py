@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from otp.core import text as sizes
+from otp.core.contained_reactor import contained_callbacks
+from otp.core.containment import contained
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor, Timer
 from otp.core.system import linux
@@ -52,7 +54,7 @@ class MemoryGuard:
         *,
         must_wait: Callable[[ChildProcess], bool] = lambda process: False,
     ) -> None:
-        self._reactor = reactor
+        self._reactor = contained_callbacks(reactor, lambda _: self._measure_in(SAMPLE_SECONDS))
         self._spawner = spawner
         self._measure = measure
         self._must_wait = must_wait
@@ -63,7 +65,10 @@ class MemoryGuard:
         """Measure this process until it exits."""
         self._watched[process.serial] = process
         if self._timer is None:
-            self._timer = self._reactor.after(SAMPLE_SECONDS, self._measure_all)
+            self._measure_in(SAMPLE_SECONDS)
+
+    def _measure_in(self, seconds: float) -> None:
+        self._timer = self._reactor.after(seconds, self._measure_all)
 
     def _measure_all(self) -> None:
         self._timer = None
@@ -80,15 +85,15 @@ class MemoryGuard:
                 server = None
                 if process.start_method in ("fork", "import"):
                     server = servers[server_pids.get(process.fork_server, 0)]
-                with suppress(OSError):  # for example, too many open files: try again next time
+                with contained(), suppress(OSError):  # such as too many open files: try next time
                     measured[process] = self._measure(pids, process.spec.memory_max, server)
         # The largest worker of a pool goes first, since it is the closest to a kill.
         for process, size in sorted(measured.items(), key=lambda item: -item[1]):
-            self._check(process, size)
+            with contained():
+                self._check(process, size)
         if self._watched:
             spent = self._reactor.now() - started
-            pause = max(SAMPLE_SECONDS, spent / SHARE_MAX)
-            self._timer = self._reactor.after(pause, self._measure_all)
+            self._measure_in(max(SAMPLE_SECONDS, spent / SHARE_MAX))
 
     def _check(self, process: ChildProcess, size: int) -> None:
         limit = process.spec.memory_max

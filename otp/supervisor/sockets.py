@@ -203,8 +203,9 @@ class SocketFile:
 
     def restore_decoy(self) -> None:
         """Makes the decoy again, since gunicorn fails to stop gracefully without it."""
-        if self._bound != self._name and self._is_ours(self._name):
-            with contextlib.suppress(OSError):  # usually it exists
+        # Usually it exists. On a frozen disk, even the attempt to make it would block.
+        if not self._is_ours(self._bound) and self._is_ours(self._name):
+            with contextlib.suppress(OSError):
                 self._link(self._name, self._bound)
 
     def remove(self) -> None:

@@ -11,7 +11,9 @@ from collections.abc import Callable
 
 import msgspec
 
+from otp.core.containment import Contained, contained
 from otp.core.reactor import Descriptor, Reactor
+from otp.core.system.folder_writes import watched
 
 SAVE_SECONDS_MAX = 30.0
 """The timeout for callers that wait for a write. The write itself goes on."""
@@ -23,9 +25,11 @@ Saved = Callable[[OSError | None], None]
 
 
 class _Write(msgspec.Struct):
+    folder: str
     work: Callable[[], None]
     waiters: list[Saved] = []
     error: OSError | None = None
+    mistake: Exception | None = None
 
 
 class StateWriter:
@@ -40,13 +44,13 @@ class StateWriter:
 
     def submit(self, path: str, work: Callable[[], None], then: Saved) -> None:
         """Queues `work`, which writes the whole content of `path`. Calls `then` once."""
-        write = self._queued.setdefault(path, _Write(work))
+        write = self._queued.setdefault(path, _Write(os.path.dirname(path), work))
         write.work = work
 
         def answer(error: OSError | None) -> None:
             timer.cancel()
             write.waiters.remove(answer)
-            then(error)
+            Contained(then)(error)
 
         late = OSError(errno.ETIMEDOUT, f"the disk took more than {SAVE_SECONDS_MAX:g} s", path)
         timer = self._reactor.after(SAVE_SECONDS_MAX, lambda: answer(late))
@@ -75,10 +79,13 @@ class StateWriter:
     def _run(self, write: _Write) -> None:
         write.error = OSError("an unexpected error; see the node's output")
         try:
-            write.work()
+            with watched(write.folder):
+                write.work()
             write.error = None
         except OSError as error:
             write.error = error
+        except Exception as error:  # only the event loop may record it
+            write.mistake = error
         finally:
             os.write(self._signal_done, b".")
 
@@ -86,6 +93,9 @@ class StateWriter:
         os.read(self._done, 1)
         write = self._running
         assert write is not None
+        if write.mistake is not None:
+            with contained():
+                raise write.mistake
         for answer in [*write.waiters]:
             answer(write.error)
         self._running = None

@@ -236,12 +236,8 @@ class LogFiles:
 
     # ------------------------------------------------------------ which file
 
-    def place(self, path: str, spec: LogFile | None, user: int = ROOT) -> LogFormat | None:
-        """Sets the log file of a child that starts. Returns its format, or None without a file.
-
-        The settings stay until `forget`. `user` is the id of the child's user. Its folders may have
-        the file, whoever has made the links that lead there.
-        """
+    def planned(self, path: str, spec: LogFile | None, user: int) -> _Place:
+        """Returns what `place` will set. It needs no disk, so any thread may call it."""
         spec = spec or LogFile()
         files = self._files if spec.files < 0 else spec.files
         if spec.file and spec.files < 0:
@@ -250,7 +246,21 @@ class LogFiles:
         max_bytes = spec.max_bytes or self._max_bytes
         format = spec.format or self._format
         mode = self._mode if spec.mode < 0 else spec.mode
-        place = _Place(file, max_bytes, files, bool(spec.file), format, mode, user, spec.mode >= 0)
+        return _Place(file, max_bytes, files, bool(spec.file), format, mode, user, spec.mode >= 0)
+
+    def folder_of(self, path: str) -> str:
+        """Returns the folder that the lines of a path go to. It needs no disk either."""
+        place = self._places.get(path)
+        return os.path.dirname(place.file) if place and place.own else self._folder
+
+    def place(self, path: str, spec: LogFile | None, user: int = ROOT) -> LogFormat | None:
+        """Sets the log file of a child that starts. Returns its format, or None without a file.
+
+        The settings stay until `forget`. `user` is the id of the child's user. Its folders may have
+        the file, whoever has made the links that lead there.
+        """
+        place = self.planned(path, spec, user)
+        file = place.file
         self._set_place(path, place)
         if self._folder and file and not place.own:
             self._separate_formats(path, place)
@@ -259,7 +269,7 @@ class LogFiles:
         elif self._folder:
             with contextlib.suppress(OSError):  # there is no link, or no folder
                 safe_paths.remove_file(os.path.join(self._folder, link_name(path)))
-        return format if file else None
+        return place.format if file else None
 
     def _set_place(self, path: str, place: _Place | None) -> None:
         """Notes the log file of a child, and who may read it. None: it has none any more."""

@@ -7,6 +7,7 @@ but not written are lost.
 
 A child that writes too fast blocks on its full pipe. If the reader of our stdout is too slow, the
 logger pauses the children for a short time, and then drops lines on stdout, but not in the files.
+Those are written by a thread with a buffer: see `log_writer`.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ import socket
 import stat
 import time
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
 from otp.core import phrases
 from otp.core.frames import (
     CaptureOutput,
+    Control,
+    DiskStalled,
     LineMatched,
     LinesDropped,
     LoggerConfig,
@@ -61,6 +65,7 @@ from otp.telemetry.log_format import (
     short_path,
     valid_utf8,
 )
+from otp.telemetry.log_writer import LogWriter
 from otp.telemetry.stream import NonBlockingStream, is_same_file
 
 LINE_BYTES_MAX = 1024 * 1024
@@ -151,6 +156,8 @@ LAST_READS_MAX = 32
 A process outside the child's tree may have the pipe and write forever."""
 EXIT_SECONDS_MAX = 2.0
 """Timeout for writing the last output to a slow reader of stdout, when the logger exits."""
+DISK_EXIT_SECONDS_MAX = 2.5
+"""The same for a slow disk. The node kills a logger that takes longer than three seconds."""
 
 OWN_PATH = "otp/logger"
 
@@ -167,6 +174,7 @@ class _Pipe:
 
     def __init__(self, capture: CaptureOutput, fd: int, stream: Stream) -> None:
         self.format: LogFormat | None = None
+        self.shared_path = ""  # see `LogStore.shared_path`
         self.serial, self.path, self.logged = capture.serial, capture.path, capture.logged
         self.fd, self.stream = fd, stream
         self.splitter = LineSplitter()
@@ -192,7 +200,17 @@ class Logger:
         )
         self._daemon: LogDaemon | None = None  # shows the lines instead of stdout
         self._stderr = self._stdout if is_same_file(1, 2) else NonBlockingStream(self._reactor, 2)
-        self._store = self._new_store(LogConfig())
+        self._writer = LogWriter(
+            self._reactor,
+            # `_start` replaces the store.
+            write=lambda path, lines: self._store.append(path, lines),  # noqa: PLW0108
+            folder_of=lambda path: self._store.files.folder_of(path),  # noqa: PLW0108
+            send=self._send_news,
+            has_room=self._resume_for_disk,
+        )
+        self._store = self._new_store(LogConfig())  # only the tasks of the writer may use the disk
+        self._waiting_for_disk: dict[_Pipe, None] = {}
+        self._reports_stalls = False
         self._output = "none"
         self._prefixes: Prefixes | None = None
         self._node_name = ""
@@ -210,6 +228,8 @@ class Logger:
         for pipes in list(self._pipes.values()):
             for pipe in pipes:
                 self._read_rest(pipe)
+        if not self._writer.finish(DISK_EXIT_SECONDS_MAX):
+            self._stderr.write(b"otp: the last log lines are lost: the disk has stalled\n")
         self._node.flush()
         if self._daemon is not None:
             self._daemon.finish(EXIT_SECONDS_MAX)
@@ -238,8 +258,10 @@ class Logger:
         self._node_name, logs = config.node, config.logs
         self._store = self._new_store(logs)
         self._reports_unfinished = config.reports_unfinished
+        self._reports_stalls = config.reports_stalls
+        self._writer.drops = logs.on_stall == "drop"
         if config.reports_drops:
-            self._store.on_drop = self._node.send
+            self._store.on_drop = self._writer.news.append
         self._output = _choose_output() if logs.output == "auto" else logs.output
         if logs.output == "journald" or logs.output == "syslog":
             self._daemon = LogDaemon(
@@ -262,7 +284,12 @@ class Logger:
             format=logs.format,
             mode=logs.mode,
         )
-        return LogStore(files, self._reactor.now, lambda text: self._node.send(LoggerProblem(text)))
+        news = self._writer.news
+        return LogStore(files, self._reactor.now, lambda text: news.append(LoggerProblem(text)))
+
+    def _send_news(self, message: Control) -> None:
+        if self._reports_stalls or not isinstance(message, DiskStalled):
+            self._node.send(message)
 
     def _log_report(self, report: LogReport) -> None:
         """Logs a report of the node after the output of the child that it is about.
@@ -273,6 +300,9 @@ class Logger:
             self._stderr.write(report.line.encode(errors="backslashreplace") + b"\n")
         # The last output is read after the exit.
         at = max(report.at, self._finished_at.get(report.path, 0.0))
+        self._writer.run(report.path, partial(self._write_report, report, at))
+
+    def _write_report(self, report: LogReport, at: float) -> None:
         format = self._store.files.place_of(report.path).format
         if format == "text":
             sentence = report.sentence.replace("\n", " ").encode(errors="backslashreplace")
@@ -282,7 +312,7 @@ class Logger:
             prefix = json_prefix(at, self._node_name, report.path, "report")
             self._store.append(report.path, json_line(prefix, report.sentence))
         self._store.close(report.path)
-        self._node.send(ReportsLogged(report.serial))
+        self._writer.news.append(ReportsLogged(report.serial))
 
     # ------------------------------------------------------------ pipes
 
@@ -301,17 +331,24 @@ class Logger:
 
     def _choose_file(self, newest: CaptureOutput) -> None:
         """All processes of a path write to the log file of the newest one, in its format."""
-        captures = self._captures[newest.path]
+        path = newest.path
+        captures = self._captures[path]
         if len(captures) > 1:
-            self._store.close(newest.path)
-        format = self._store.files.place(newest.path, newest.logs, newest.user)
-        if not newest.logged and newest.logs is None:
-            format = None
+            self._close_file(path)
+
+        files = self._store.files
+        self._writer.run(path, partial(files.place, path, newest.logs, newest.user))
+        place = files.planned(path, newest.logs, newest.user)
+        format = place.format if place.file and (newest.logged or newest.logs) else None
         if format == "raw":
-            self._store.append(newest.path, b"")  # makes the file, for programs that wait for it
+            self._writer.append(path, b"")  # makes the file, for programs that wait for it
         for serial in captures:
             for pipe in self._pipes[serial]:
                 pipe.format, pipe.splitter.raw = format, format == "raw"
+                pipe.shared_path = path if place.own else ""
+
+    def _close_file(self, path: str) -> None:
+        self._writer.run(path, partial(self._store.close, path))
 
     def _watch(self, pipe: _Pipe) -> None:
         self._reactor.read(Descriptor(pipe.fd), lambda: self._readable(pipe))
@@ -319,8 +356,15 @@ class Logger:
     def _readable(self, pipe: _Pipe) -> None:
         if self._destination.full and not self._stalled and pipe.logged:
             self._pause(pipe)
+        elif pipe.format is not None and self._writer.must_wait:
+            self._waiting_for_disk[pipe] = None
+            self._reactor.forget(Descriptor(pipe.fd))
         else:
             self._read(pipe)
+
+    def _resume_for_disk(self) -> None:
+        while self._waiting_for_disk:
+            self._watch(self._waiting_for_disk.popitem()[0])
 
     def _read(self, pipe: _Pipe) -> bool:
         """Reads once. Returns False if the pipe is empty or closed."""
@@ -355,11 +399,12 @@ class Logger:
                 path = next(iter(self._finished_at))  # it has had no output for long
                 del self._finished_at[path]
                 if path not in self._captures:
-                    self._store.files.forget(path)
+                    self._writer.run(path, partial(self._store.files.forget, path))
             self._paused.pop(pipe, None)
+            self._waiting_for_disk.pop(pipe, None)
             self._reactor.forget(Descriptor(pipe.fd))
             os.close(pipe.fd)
-            self._store.close(pipe.path)
+            self._close_file(pipe.path)
         if pipes:
             self._end_capture(pipes[0].path, serial)
         self._node.send(OutputRead(serial))
@@ -471,7 +516,7 @@ class Logger:
         if pipe.begun_at is not None:
             self._line_finished(pipe)
         if pipe.format == "raw":
-            self._store.append(pipe.path, lines)
+            self._writer.append(pipe.path, lines)
             lines = lines.replace(b"\r\n", b"\n")
         if pipe.pattern is not None:
             self._match(pipe, pipe.pattern, lines)
@@ -485,10 +530,9 @@ class Logger:
         if self._output == "json" or pipe.format == "json":
             objects = as_json(json_prefix(at, self._node_name, pipe.path, pipe.stream), lines)
         if pipe.format == "json":
-            self._store.append(pipe.path, objects)
+            self._writer.append(pipe.path, objects)
         elif pipe.format == "text":
-            text = as_text(at, pipe.stream, lines, self._store.shared_path(pipe.path))
-            self._store.append(pipe.path, text)
+            self._writer.append(pipe.path, as_text(at, pipe.stream, lines, pipe.shared_path))
         if not pipe.logged:
             return
         if self._daemon is not None:

@@ -51,7 +51,7 @@ from otp.updates.replace import (
 )
 from otp.updates.rollout import Rollout
 from otp.updates.singletons import LEASE_ENDED, lease_has_ended
-from otp.updates.steps import Steps, SupervisorGone, UpdateAborted
+from otp.updates.steps import Steps, SupervisorGone, UpdateAborted, aborting
 from otp.updates.untested import waiting_children
 from otp.updates.update import POLL_SECONDS, Update
 
@@ -98,7 +98,8 @@ class CodeChange:
                 stack.enter_context(self._outgoing.excused())
             self.summary.report(previous=self.releases.table.current.name)
             try:
-                yield from self.groups.run(steps)
+                with aborting():
+                    yield from self.groups.run(steps)
             except UpdateAborted:
                 if self.summary.info.step == "undoing":
                     yield from self.inputs.after_undo()
@@ -235,11 +236,10 @@ class CodeChange:
         self.recovery.begin()
         self._remember_variables(rollout)
         rollout.begin()
-        self._supervisors.exit_listeners.append(exited)
         try:
-            yield
+            with self._update.on_exit(exited):
+                yield
         finally:
-            self._supervisors.exit_listeners.remove(exited)
             rollout.end()
             self._older = set()
 
@@ -529,11 +529,12 @@ class CodeChange:
         for batch in _batches(chosen):
             path = path_of(batch[0].address)
             try:
-                if batch[0].is_failing:
-                    request = e.ReplaceChild(path[-1], if_failed="resume")
-                    yield from self.replacer.start(path, request)
-                else:
-                    yield from self._swap_batch(batch, options, warn)
+                with aborting():
+                    if batch[0].is_failing:
+                        request = e.ReplaceChild(path[-1], if_failed="resume")
+                        yield from self.replacer.start(path, request)
+                    else:
+                        yield from self._swap_batch(batch, options, warn)
             except UpdateAborted as error:
                 if error.state == "failed":
                     problems.append(str(error))

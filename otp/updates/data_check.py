@@ -11,8 +11,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from otp.core.containment import contained_calls
 from otp.core.messages import Reason
 from otp.core.release import MODULE, CallsCheck, DataCheck, Verdict
+from otp.core.system.folder_writes import patiently
 from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.replicas import expanded, member_of
@@ -136,7 +138,7 @@ class DataChecker:
         )
         self._then = then
         self._process, self._mailbox = self._supervisors.launcher.spawn_unsupervised(
-            spec, f"{address}/{spec.id}", release, self
+            spec, f"{address}/{spec.id}", release, contained_calls(self, then)
         )
 
     def close(self) -> None:
@@ -156,5 +158,5 @@ class DataChecker:
         if self._mailbox is not None:
             self._mailbox.close()
         with suppress(OSError):
-            self._file.unlink()
+            patiently(self._spawner.run_dir, lambda: self._file.unlink(missing_ok=True))
         self._then(result)

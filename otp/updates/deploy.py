@@ -86,7 +86,7 @@ from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
 from otp.updates.shard_guard import replaced_by
 from otp.updates.singletons import standbys, without_keys
-from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.steps import Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 REMEMBER_SECONDS_MAX = 10.0
@@ -165,7 +165,8 @@ class Deployer:
     def rollback(self, history: TreeHistory) -> Steps[None]:
         """Switches to the previous release or, after `--new-code`, back to the current one."""
         try:
-            yield from self._roll_back(history)
+            with aborting():
+                yield from self._roll_back(history)
         except UpdateAborted as error:
             # A rollback never skips a release, so repeating it would fail in the same way.
             has_tried = self._summary.info.step and not self._releases.table.is_mixed
@@ -226,7 +227,8 @@ class Deployer:
         aborted = None
         with self._migrations.deploying():
             try:
-                yield from self._take_steps(new, tree, changes, record)
+                with aborting():
+                    yield from self._take_steps(new, tree, changes, record)
             except UpdateAborted as error:
                 aborted = error
             finally:
@@ -269,9 +271,11 @@ class Deployer:
         self._supervisors.declare(before)
         with self._code.watching(rollout):
             try:
-                yield from self._try_out(rollout, changes, tree)
-                yield from self._move_link(new)
+                with aborting():
+                    yield from self._try_out(rollout, changes, tree)
+                    yield from self._move_link(new)
             except UpdateAborted as error:
+                self._code.has_passed = False  # it is set before the link moves, which may fail
                 outcome = yield from self._undo(rollout, before)
                 raise UpdateAborted(f"{error}; {outcome}", state=error.state) from None
             # No wait until the pins are set again: `record` clears them, and a child that
@@ -285,12 +289,14 @@ class Deployer:
             switched = [switch.change for switch in changes.specs.values()]
             yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
         try:
-            yield from self._durable.upgrade(upgrading)
-            self._summary.report(step="reloading")
-            yield from self._reload_rest(tree, new)
-            if self._skips_failing:
-                for path in (yield from skip_failing(self._update, self._releases)):
-                    self._code.inputs.note(f"skipped {path}; the children that waited start now")
+            with aborting():
+                yield from self._durable.upgrade(upgrading)
+                self._summary.report(step="reloading")
+                yield from self._reload_rest(tree, new)
+                if self._skips_failing:
+                    for path in (yield from skip_failing(self._update, self._releases)):
+                        note = f"skipped {path}; the children that waited start now"
+                        self._code.inputs.note(note)
         except UpdateAborted as error:
             self._note_unapplied(tree)
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
@@ -494,7 +500,6 @@ class Deployer:
         # Only the disk decides from here on: a crash or a cancellation is too late.
         self._code.has_passed = True
         if link and (problem := (yield lambda resume: self._releases.in_thread(move, resume))):
-            self._code.has_passed = False
             raise UpdateAborted(problem)
         self._summary.warn("".join(warnings))
 
@@ -534,7 +539,8 @@ class Deployer:
             if not isinstance(change, Remove):  # a removed child may restart until it is stopped
                 rollout.withdraw(address_of(change))
             try:
-                yield from self._apply_without_migration(self._final_reloader, change)
+                with aborting():
+                    yield from self._apply_without_migration(self._final_reloader, change)
             except UpdateAborted as error:
                 problems.append(str(error))
         for above in filter(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
+from otp.core.containment import Contained
 from otp.core.frames import CALLS_DONE, MAILBOX_READ, STREAMS_DONE
 from otp.spec.diff import Path
 from otp.supervisor.replacement import Replacement
@@ -50,7 +51,10 @@ class Drainer:
             return is_same_slot or not has_dynamic_children(place[0])  # labels need not be unique
 
         replacement = Replacement(
-            old, is_successor, changed=self._update.wake_soon, is_seamless=inherits
+            old,
+            Contained(is_successor, self._update.fail),
+            changed=self._update.wake_soon,
+            is_seamless=inherits,
         )
         self._update.switchover.begin(replacement)
         try:

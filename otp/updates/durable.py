@@ -21,7 +21,7 @@ from otp.updates.data_check import DataChecker, receivers_in, shards_of
 from otp.updates.deploy_plan import path_of
 from otp.updates.members import Member, members
 from otp.updates.replace import SwapOptions
-from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.steps import Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 OVERRIDE = "--skip-data-check overrides this"
@@ -182,7 +182,10 @@ class DurableSteps:
             self._summary.report(step="upgrading")
             if shard.process is not None:
                 try:
-                    yield from self._replacer.swap(shard.process, SwapOptions(can_go_back=False))
+                    with aborting():
+                        yield from self._replacer.swap(
+                            shard.process, SwapOptions(can_go_back=False)
+                        )
                 except UpdateAborted as error:
                     text = "its version has risen, so it keeps the new code: deploy a fix"
                     raise UpdateAborted(f"{error}; {text}", state=error.state) from None

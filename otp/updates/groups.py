@@ -32,7 +32,7 @@ from otp.updates.drain import process_path
 from otp.updates.policy import Mode, options_of
 from otp.updates.progress import WARNINGS_MAX, DeploySummary
 from otp.updates.replace import ProcessReplacer, SwapOptions, SwapResult
-from otp.updates.steps import Steps, SupervisorGone, UpdateAborted
+from otp.updates.steps import Steps, SupervisorGone, UpdateAborted, aborting
 from otp.updates.update import Update
 
 PASSES_MAX = 5
@@ -68,8 +68,9 @@ class GroupKeeper:
     def run(self, steps: Steps[None]) -> Steps[None]:
         """Takes the steps of an update. However they end, restarts or names those left behind."""
         try:
-            yield from steps
-            yield from self._finish()
+            with aborting():
+                yield from steps
+                yield from self._finish()
         except UpdateAborted as error:
             failed = self._progress.info.child
             # A cancelled restart or reload ends after its current process, but a deploy is undone.
@@ -87,7 +88,8 @@ class GroupKeeper:
 
     def _finish(self) -> Steps[None]:
         try:
-            yield from self.catch_up(can_cancel=not self._is_deploy)
+            with aborting():
+                yield from self.catch_up(can_cancel=not self._is_deploy)
         except UpdateAborted as error:
             if error.state != "failed":
                 raise
@@ -103,7 +105,8 @@ class GroupKeeper:
                 return
             for batch in _batches(due):
                 try:
-                    yield from self._restart(batch, can_cancel=False)
+                    with aborting():
+                        yield from self._restart(batch, can_cancel=False)
                 except UpdateAborted as error:
                     failed.update(process.address for process in batch)
                     if error.state == "failed":

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from otp.core.containment import Contained
 from otp.core.frames import Failure
 from otp.core.messages import NORMAL, Reason
 from otp.core.requests import Condition
@@ -39,7 +40,7 @@ class MigrationWatch:
         self._releases = releases
         self._supervisors = supervisors
         self._is_deploying = False
-        supervisors.exit_listeners.append(self._exited)
+        supervisors.exit_listeners.append(Contained(self._exited))
 
     @contextmanager
     def deploying(self) -> Iterator[None]:

@@ -21,7 +21,7 @@ from otp.updates.members import members
 from otp.updates.reload import Reloader
 from otp.updates.restart import Restarter
 from otp.updates.rollout import Rollout
-from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.steps import Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 
@@ -62,8 +62,9 @@ class CodeRestarter:
         rollout = Rollout(table, new, scope=scope, specs={}, leaving=upgrading)
         with self._code.watching(rollout):
             try:
-                yield from self._code.replace_all(rollout)
-                yield from self._code.shared_trial(rollout, tree)
+                with aborting():
+                    yield from self._code.replace_all(rollout)
+                    yield from self._code.shared_trial(rollout, tree)
             except UpdateAborted as error:
                 failed = self._progress.info.child
                 problems = yield from self._code.swap_back(rollout)
@@ -150,8 +151,9 @@ class CodeReloader:
     ) -> Steps[None]:
         """Applies the planned changes. Only the children at `added` get the code on disk."""
         try:
-            new = yield from self._code.save(tree)
-            yield from self._code.import_release(new, tree)
+            with aborting():
+                new = yield from self._code.save(tree)
+                yield from self._code.import_release(new, tree)
         except UpdateAborted as error:
             if error.state != "failed":
                 raise
@@ -159,7 +161,8 @@ class CodeReloader:
             cause = str(error).removesuffix(f"; {UNCHANGED}")
             self._summary.warn(f"added children get the running release: {cause}")
             try:
-                return (yield from self._reloader.reload(planned))
+                with aborting():
+                    return (yield from self._reloader.reload(planned))
             except UpdateAborted as failure:
                 raise UpdateAborted(f"{failure} ({cause})", state=failure.state) from None
 
@@ -186,7 +189,8 @@ class CodeReloader:
         table = self._releases.table
         before = expanded(self._supervisors.tree)
         try:
-            yield from self._reloader.reload(planned, apply_change=apply_change)
+            with aborting():
+                yield from self._reloader.reload(planned, apply_change=apply_change)
         except UpdateAborted as error:
             if error.state == "failed":  # the reloader has undone the last change
                 yield from self._code.inputs.after_undo()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
+from otp.core.containment import Contained
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_awaited, is_job
 from otp.supervisor.events import Excuse
@@ -49,7 +50,7 @@ class OutgoingCode:
     @contextmanager
     def excused(self) -> Iterator[None]:
         """Within the block, exits of the outgoing code count towards no restart limit."""
-        self._supervisors.excuse = self._judge
+        self._supervisors.excuse = Contained(self._judge, self._update.fail)
         try:
             yield
         finally:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from otp.core import requests
+from otp.core.containment import contained
 from otp.core.frames import Failure
 from otp.core.release import NOT_COMPARED
 from otp.core.requests import Condition, DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
@@ -19,7 +20,7 @@ from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, pa
 from otp.spec.groups import as_declared, followers, uses_update_group
 from otp.spec.replicas import expanded
 from otp.spec.rules import tree_problem
-from otp.supervisor.calls import Respond
+from otp.supervisor.calls import Respond, failing
 from otp.supervisor.replacement import Switchover
 from otp.supervisor.spawner import Spawner
 from otp.supervisor.started_with import as_started
@@ -420,7 +421,10 @@ class UpdateQueue:
         self._watchers.clear()
         for update, request, respond in watchers:
             if update.info.has_ended or update.info.version > request.version:
-                respond(replace(update.info, news=tuple(update.progress.events[request.news :])))
+                with contained(failing(respond)):
+                    respond(
+                        replace(update.info, news=tuple(update.progress.events[request.news :]))
+                    )
             else:
                 self._watchers.append((update, request, respond))
 

@@ -37,7 +37,7 @@ from otp.updates.groups import GroupKeeper
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
 from otp.updates.singletons import claiming
-from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.steps import Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 REMOVE_ATTEMPTS_MAX = 3
@@ -144,8 +144,9 @@ class Reloader:
         for attempts_left in reversed(range(REMOVE_ATTEMPTS_MAX)):
             yield from self._replacer.stop((*change.supervisor, change.id))
             try:
-                yield from self.declare(change)
-                break
+                with aborting():
+                    yield from self.declare(change)
+                    break
             except UpdateAborted as error:
                 is_back = supervisor.child(change.id).is_active
                 if not (is_back and attempts_left and error.state == "failed"):
@@ -184,7 +185,8 @@ class Reloader:
 
     def _start_added(self, path: Path, undo: AnyChange) -> Steps[None]:
         try:
-            answer = yield from self._start(path, if_failed="stay")
+            with aborting():
+                answer = yield from self._start(path, if_failed="stay")
         except UpdateAborted as error:
             if error.state == "failed":  # a tree that starts again must not have it
                 self._supervisors.declare(apply(self._supervisors.tree, undo))

@@ -57,7 +57,7 @@ from otp.updates.policy import (
 )
 from otp.updates.shard_guard import ShardGuard
 from otp.updates.singletons import LEASE_ENDED, lease_has_ended
-from otp.updates.steps import RolledBack, Steps, SupervisorGone, UpdateAborted
+from otp.updates.steps import RolledBack, Steps, SupervisorGone, UpdateAborted, aborting
 from otp.updates.update import POLL_SECONDS, Update
 
 TRIALS_MAX = 3
@@ -266,9 +266,10 @@ class ProcessReplacer:
 
         def one_by_one() -> Steps[None]:
             try:
-                while pending:
-                    result = yield from self.swap(pending.popleft(), options)
-                    each(result)
+                with aborting():
+                    while pending:
+                        result = yield from self.swap(pending.popleft(), options)
+                        each(result)
             except UpdateAborted:
                 pending.clear()
                 raise
@@ -399,9 +400,10 @@ class ProcessReplacer:
             yield from self._update.ask(path, StopChild(old.pid))
         options.switch(old)
         try:
-            failure = yield from self._start_tracked(
-                replacement, request, can_cancel=options.can_cancel
-            )
+            with aborting():
+                failure = yield from self._start_tracked(
+                    replacement, request, can_cancel=options.can_cancel
+                )
         except UpdateAborted:
             options.revert(old)
             if request.key and not self._comes_back(old, request):

@@ -22,7 +22,7 @@ from otp.updates.policy import options_of
 from otp.updates.progress import WARNINGS_MAX
 from otp.updates.replace import ProcessReplacer, SwapOptions
 from otp.updates.singletons import claiming
-from otp.updates.steps import RolledBack, Steps, UpdateAborted
+from otp.updates.steps import RolledBack, Steps, UpdateAborted, aborting
 from otp.updates.update import POLL_SECONDS, Update
 
 
@@ -38,11 +38,8 @@ class Restarter:
 
     def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         """Restarts each group in turn. The children of a group all stop before the first starts."""
-        self._supervisors.exit_listeners.append(self._note_kill)
-        try:
+        with self._update.on_exit(self._note_kill):
             yield from self._restart_groups(groups, rolling=rolling)
-        finally:
-            self._supervisors.exit_listeners.remove(self._note_kill)
 
     def _note_kill(
         self, above: RunningSupervisor, key: int, process: ChildProcess, reason: Reason
@@ -119,7 +116,8 @@ class Restarter:
             return  # it has stopped since the update was planned
         options = SwapOptions(switch=lambda _: self._progress.emit(path, "stopped"))
         try:
-            swapped = yield from self._replacer.swap(old, options)
+            with aborting():
+                swapped = yield from self._replacer.swap(old, options)
         except UpdateAborted as error:
             if error.state != "failed":
                 raise
@@ -151,9 +149,10 @@ class Restarter:
             if old and isinstance(first_error, RolledBack):  # later siblings go back with it
                 run = previous_version(old)
             try:
-                yield from self._replacer.restart(path, run=run, stopped=True, old=old)
-                if first_error is None:
-                    self._progress.set(done=self._progress.info.done + 1)
+                with aborting():
+                    yield from self._replacer.restart(path, run=run, stopped=True, old=old)
+                    if first_error is None:
+                        self._progress.set(done=self._progress.info.done + 1)
             except UpdateAborted as error:
                 if first_error is None:
                     first_error = error

@@ -18,7 +18,7 @@ from otp.supervisor.events import ChildTree
 from otp.telemetry.durable_health import CATCHING_UP, CheckStore, GetHealth, Health, PingShard
 from otp.updates import failover
 from otp.updates.drain import serves
-from otp.updates.steps import Steps, T, UpdateAborted
+from otp.updates.steps import Steps, T, UpdateAborted, aborting
 from otp.updates.update import Update
 from otp.updates.worker_call import call_worker
 
@@ -85,9 +85,10 @@ class ShardGuard:
     def check(self, replaced: Replaced, interrupt: Interrupt) -> Steps[None]:
         """Refuses an update before its first change, if `replacing` would refuse a part of it."""
         try:
-            for child in list(self._affected(replaced)):
-                if child.copies > 1:
-                    yield from self._await_safe_stop(child, interrupt)
+            with aborting():
+                for child in list(self._affected(replaced)):
+                    if child.copies > 1:
+                        yield from self._await_safe_stop(child, interrupt)
         except UpdateAborted as error:
             raise UpdateAborted(f"{error}; nothing was changed", state=error.state) from None
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from functools import partial
 from typing import Any, TypeVar
 
+from otp.core.containment import contained, converted
 from otp.core.requests import (
     UpdateState,
 )
@@ -18,7 +18,9 @@ from otp.supervisor.calls import Respond
 
 T = TypeVar("T")
 Steps = Generator[Callable[[Respond], object], Any, T]
-"""Yields a function that takes a callback, then resumes with the callback's value."""
+"""Yields a function that takes a callback, then resumes with the callback's value.
+
+If that value is an `UpdateAborted`, it is raised."""
 
 
 class UpdateAborted(Exception):
@@ -35,6 +37,14 @@ class RolledBack(UpdateAborted):
 
 class SupervisorGone(UpdateAborted):
     """Ends a step because the child's supervisor is stopping or has exited. It may come back."""
+
+
+def aborting() -> converted:
+    """Turns an unexpected exception into `UpdateAborted`, so that the update is undone as usual.
+
+    It surrounds the body of each `try` that handles `UpdateAborted`. A test checks that.
+    """
+    return converted(UpdateAborted)
 
 
 Finished = Callable[[UpdateAborted | None], None]
@@ -76,16 +86,27 @@ class Driver:
         if self._is_running:
             return
         self._is_running = True
-        while self._ready:
-            self._step(*self._ready.popleft())
-        self._is_running = False
+        try:
+            while self._ready:
+                self._step(*self._ready.popleft())
+        finally:
+            self._is_running = False
 
     def _step(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
+        waiting = [steps]
+
+        def resume(answer: Any) -> None:
+            if waiting:  # after a failure of `begin`, its request may still be answered
+                self._resume(waiting.pop(), finished, answer)
+
         try:
-            begin = steps.send(answer)
+            with converted(UpdateAborted, StopIteration):
+                is_error = isinstance(answer, UpdateAborted)
+                begin = steps.throw(answer) if is_error else steps.send(answer)
         except StopIteration:
             finished(None)
         except UpdateAborted as error:
             finished(error)
         else:
-            begin(partial(self._resume, steps, finished))
+            with contained(lambda problem: resume(UpdateAborted(problem))):
+                begin(resume)

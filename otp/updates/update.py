@@ -7,6 +7,10 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
+from otp.core.contained_reactor import contained_callbacks
+from otp.core.containment import Contained, contained
 from otp.core.frames import Failure
 from otp.core.requests import (
     UpdateInfo,
@@ -49,7 +53,7 @@ class Update:
         self.spawner = spawner
         self.supervisors = supervisors
         self.switchover = switchover
-        self.reactor = supervisors.reactor
+        self.reactor = contained_callbacks(supervisors.reactor, self.fail)
         self.driver = Driver()
         info = UpdateInfo(
             id, tuple(map(supervisors.display_path, paths)), state="waiting", changes=len(paths)
@@ -65,6 +69,8 @@ class Update:
         self.next_pause = 0.0
         """The `pause` of the child that was replaced last."""
         self._pause = pause
+        self._changed = changed
+        self._mistake = ""  # the problem with one of its callbacks
         self._stopped: list[Path] = []  # by `otp stop`, so the update must start nothing there
         self._watchers: list[Callable[[], None]] = []
         self._is_sleeping = False
@@ -80,10 +86,19 @@ class Update:
         self.driver.start(self.steps, self._finished)
 
     def _finished(self, error: UpdateAborted | None) -> None:
-        if error is None:
-            self.progress.set(state="done", child="", phase="")
-        else:
-            self.progress.set(state=error.state, problem=str(error), phase="")
+        if self._mistake:
+            error = UpdateAborted(str(error or f"{self._mistake}; its changes stay"))
+        with contained(self._end_plainly):
+            if error is None:
+                self.progress.set(state="done", child="", phase="")
+            else:
+                self.progress.set(state=error.state, problem=str(error), phase="")
+
+    def _end_plainly(self, problem: str) -> None:
+        """An update that never ends would hold up all later ones."""
+        if not self.info.has_ended:
+            self.progress.info = replace(self.info, state="failed", problem=problem)
+            self._changed(self)
 
     # ------------------------------------------------------------ cancellation
 
@@ -98,8 +113,19 @@ class Update:
             self._wake()  # now, so that the reply to the request already says "cancelled"
         self.wake_soon()
 
+    def fail(self, problem: str) -> None:
+        """A callback has raised, so the update may have missed a crash, and must not pass.
+
+        It stops where a cancelled one does, since a supervisor may be working on its request.
+        """
+        if not self._mistake:
+            self._mistake = problem
+            self.cancel(f"an error: {problem}")
+
     def check_cancelled(self) -> None:
         """Aborts the update if it was cancelled."""
+        if self._mistake:
+            raise UpdateAborted(self._mistake)
         if self.cancelled_by:
             raise UpdateAborted(f"cancelled by {self.cancelled_by}", state="cancelled")
 
@@ -148,16 +174,17 @@ class Update:
         """Waits for a condition or a timeout. Whoever changes the condition calls `wake_soon`."""
 
         def begin(resume: Respond) -> None:
-            def end() -> None:
+            def end(error: UpdateAborted | None = None) -> None:
                 timer.cancel()
                 self._watchers.remove(check)
-                resume(None)
+                resume(error)
 
             def check() -> None:
-                if is_over():
-                    end()
+                with contained(lambda problem: end(UpdateAborted(problem))):
+                    if is_over():
+                        end()
 
-            timer = self.reactor.after(seconds, end)
+            timer = self.supervisors.reactor.after(seconds, end)  # it must never be skipped
             self._watchers.append(check)
 
         if not is_over():
@@ -189,12 +216,23 @@ class Update:
         finally:
             self._watchers.remove(watcher)
 
+    @contextlib.contextmanager
+    def on_exit(self, listener: Callable[..., None]) -> Iterator[None]:
+        """Calls `listener` for each exit during the block: see `exit_listeners`."""
+        listeners = self.supervisors.exit_listeners
+        listeners.append(added := Contained(listener, self.fail))
+        try:
+            yield
+        finally:
+            listeners.remove(added)
+
     def wake_soon(self) -> None:
-        # Not at once: the supervisor has yet to handle the start or the exit.
         """Makes all waits check their conditions at the end of this round of the event loop."""
-        self.reactor.at_end_of_round(self._wake)
+        # Not at once: the supervisor has yet to handle the start or the exit.
+        self.supervisors.reactor.at_end_of_round(self._wake)
 
     def _wake(self) -> None:
         for watcher in list(self._watchers):
             if watcher in self._watchers:
-                watcher()
+                with contained(self.fail):
+                    watcher()

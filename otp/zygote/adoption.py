@@ -200,7 +200,7 @@ class AdoptedSpares(Spares):
         assert self._orders is not None
         try:
             answer = self._orders.recv(PID_BYTES_MAX)
-        except ConnectionError:
+        except OSError:
             answer = b""
         if answer == READY:
             self._is_ready = True

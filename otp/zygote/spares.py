@@ -89,6 +89,8 @@ class Spares(abc.ABC):
         except ConnectionResetError:
             job.unread = True
             return
+        except OSError:  # nobody knows, and a job must not run twice
+            pass
         finally:
             job.sock.close()
         self._remove_job(pid)

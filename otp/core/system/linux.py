@@ -11,6 +11,7 @@ import ctypes
 import errno
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -575,10 +576,12 @@ class OwnChildren:
         """
         if self._fd < 0:
             return self._fallback(self._pid).difference(*known)
-        if self._count > (expected := sum(map(len, known))):
+        count = self._count
+        self._count = sys.maxsize  # if a read fails, the next search starts over
+        if count > (expected := sum(map(len, known))):
             self._read_all()  # some were reaped since, or are orphans
         else:
-            self._count += self._read_on().count(b" ")
+            self._count = count + self._read_on().count(b" ")
         if self._count <= expected:
             return set()
         return set(map(int, self._read_all().split())).difference(*known)
@@ -698,13 +701,20 @@ def kill_all_below(seconds: float, *, spared: Collection[int] = ()) -> list[tupl
     exited: list[tuple[int, int]] = []
     deadline = time.monotonic() + seconds
     killed: set[int] = set()
-    while children(os.getpid()) and (left := deadline - time.monotonic()) > 0:
-        found = kill_trees(lambda: children(os.getpid()).difference(spared), left)
+    while True:
+        left = deadline - time.monotonic()
+        found = killed
+        try:
+            if not children(os.getpid()) or left <= 0:
+                return exited
+            found = kill_trees(lambda: children(os.getpid()).difference(spared), left)
+        except OSError:  # /proc may be readable again in a moment
+            if left <= 0:
+                raise
         exited += reaped()
         if found <= killed:  # no new processes, so wait until these have exited
             time.sleep(ORPHANS_PAUSE_SECONDS)
         killed = found
-    return exited
 
 
 def is_confined(child: WireChild) -> bool:

@@ -11,6 +11,7 @@ import struct
 from collections.abc import Callable
 
 from otp.core.reactor import Reactor
+from otp.core.system.folder_writes import patiently
 from otp.core.system.safe_paths import remove_file
 
 VARIABLE = "NOTIFY_SOCKET"
@@ -18,6 +19,8 @@ VARIABLE = "NOTIFY_SOCKET"
 READY = b"READY=1"
 TEXT_BYTES_MAX = 4096
 """The longest message that is read completely."""
+STALE_MAX = 1024
+"""How many messages of an earlier process are discarded. Linux queues 512 under systemd."""
 _EXTEND = re.compile(rb"^EXTEND_TIMEOUT_USEC=(\d{1,20})$", re.MULTILINE)
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid
 
@@ -30,20 +33,25 @@ PUBLIC_FOLDER = "/run/otp-notify"
 """The sockets of root's nodes for programs of other users, who cannot access a run directory."""
 
 
+def abstract_address() -> str:
+    """Returns a new address that needs no disk."""
+    return f"@otp-{os.urandom(8).hex()}"
+
+
 def public_address() -> str:
     """Returns a new address to which all users can send.
 
     It is a file if possible, as with systemd: some programs know no abstract addresses, which begin
     with @, and none can reach them from another network namespace.
     """
-    name = f"otp-{os.urandom(8).hex()}"
+    address = abstract_address()
     try:
         os.makedirs(PUBLIC_FOLDER, exist_ok=True)
         os.chmod(PUBLIC_FOLDER, 0o711)
         _remove_sockets_of_killed_nodes()
     except OSError:  # not root, or /run is read-only
-        return f"@{name}"
-    return os.path.join(PUBLIC_FOLDER, name)
+        return address
+    return os.path.join(PUBLIC_FOLDER, address[1:])
 
 
 @functools.cache
@@ -65,38 +73,57 @@ class NotifySocket:
 
     `ready` gets the pid and the user id of the sender from the kernel. If the socket is `public`,
     all users can send to it. This is always so if `path` begins with @, an abstract address.
-
-    `extend` gets the same, and the seconds from now for which the sender asks to be waited for.
     """
 
     def __init__(
         self,
         reactor: Reactor,
         path: str,
-        ready: Callable[[int, int], None],
+        ready: Callable[[int, int], None] = lambda pid, uid: None,
         *,
         public: bool = False,
-        extend: Callable[[int, int, float], None] | None = None,
     ) -> None:
         self.path = path
+        self.is_public = public
         self._reactor, self._ready = reactor, ready
-        self._extend = extend
+        self._extend: Callable[[int, int, float], None] | None = None
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         try:
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-            self._socket.bind(_bindable(path))
-            if public and not path.startswith("@"):
-                os.chmod(path, 0o666)
+            if path.startswith("@"):
+                self._socket.bind(_bindable(path))
+            else:
+                patiently(os.path.dirname(path), lambda: self._socket.bind(path))
+                if public:
+                    os.chmod(path, 0o666)
         except OSError:
             self._socket.close()
             raise
+        reactor.read(self._socket, self._read)
+
+    def listen(
+        self,
+        reactor: Reactor,
+        ready: Callable[[int, int], None],
+        extend: Callable[[int, int, float], None],
+    ) -> None:
+        """Serves a new process. What has been sent so far does not count for it.
+
+        `extend` gets the same as `ready`, and the seconds from now for which the sender asks to be
+        waited for.
+        """
+        with contextlib.suppress(BlockingIOError):
+            for _ in range(STALE_MAX):
+                self._socket.recv(1)
+        self._ready = ready
+        self._extend = extend
         reactor.read(self._socket, self._read)
 
     def _read(self) -> None:
         try:
             space = socket.CMSG_SPACE(_CREDENTIALS.size)
             text, ancillary, _, _ = self._socket.recvmsg(TEXT_BYTES_MAX, space)
-        except BlockingIOError:
+        except OSError:  # no message, or no memory for it yet
             return
         for level, kind, data in ancillary:
             if (level, kind) != (socket.SOL_SOCKET, socket.SCM_CREDENTIALS):
@@ -114,7 +141,7 @@ class NotifySocket:
         self._socket.close()
         if not self.path.startswith("@"):
             with contextlib.suppress(OSError):  # its disk may be read-only by now
-                remove_file(self.path)
+                patiently(os.path.dirname(self.path), lambda: remove_file(self.path))
 
 
 def notify_ready(address: str) -> None:

@@ -18,6 +18,7 @@ from contextlib import suppress
 import msgspec
 
 from otp.core.alerts import FAILED_ALERT, MESSAGE_BYTES_MAX, AlertTask
+from otp.core.contained_reactor import contained_callbacks
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor, Timer
 from otp.core.requests import AlertRound, Condition
@@ -54,7 +55,7 @@ class Alerter:
         )
         self._silence_max = config.alerts.every + ROUND_SECONDS_MAX
         self._has_command = bool(config.alerts.command)
-        self._reactor = reactor
+        self._reactor = contained_callbacks(reactor, self.recover)
         self._report_problem = report_problem
         self._pid = 0
         self._socket: socket.socket | None = None
@@ -151,6 +152,9 @@ class Alerter:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._reactor.after(self._silence_max, lambda: self._lost("was stuck"))
+
+    def recover(self, problem: str) -> None:
+        self._lost(f"was stopped, since {problem}")
 
     def _lost(self, cause: str) -> None:
         self.stop()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from otp.core.containment import Contained
 from otp.core.frames import Control, ReadMeters
 from otp.core.reactor import Reactor, Timer
 from otp.core.requests import CallStats
@@ -57,10 +58,11 @@ class CallStatsRequests:
     def ask(self, respond: Respond) -> None:
         """Responds with the current stats, or with none if the mailroom does not answer."""
         self._waiting.append(respond)
-        if self._timer is not None:
+        if self._timer is not None and self._timer.callback is not None:
             return
         if self._send(ReadMeters()):
-            self._timer = self._reactor.after(MAILROOM_SECONDS_MAX, lambda: self.received([]))
+            give_up = Contained(lambda: self.received([]))
+            self._timer = self._reactor.after(MAILROOM_SECONDS_MAX, give_up)
         else:
             self.received([])
 

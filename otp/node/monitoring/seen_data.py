@@ -5,13 +5,15 @@ The record is kept outside that folder: see `otp.durable.missing`.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 
 from otp.core.frames import NodeConfig
 from otp.core.requests import SeeData
+from otp.core.system.folder_writes import forget_failure
 from otp.core.tree import WireChild, WireSupervisor
-from otp.supervisor.state_file import StateFile
+from otp.supervisor.state_file import StateFile, state_folder
 from otp.supervisor.state_writer import StateWriter
 
 CHILDREN_MAX = 10_000
@@ -62,7 +64,9 @@ class SeenData:
         spec = self._declared_at(child)
         # With `protect`, the child notices a missing volume by itself.
         is_protected = isinstance(spec, WireSupervisor) and spec.durable and spec.durable.protect
-        if error is not None and not is_protected:
+        if is_protected:
+            forget_failure(state_folder(os.environ))  # such a node needs no state folder
+        elif error is not None:
             self._report_problem(
                 f"the node cannot remember that {child} has data ({error}), so it may not notice "
                 "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"

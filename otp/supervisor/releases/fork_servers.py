@@ -14,6 +14,8 @@ from collections.abc import Callable
 import msgspec
 
 from otp.core import phrases
+from otp.core.contained_reactor import contained_callbacks
+from otp.core.containment import Contained, contained_calls
 from otp.core.frames import (
     FromForkServer,
     ImportBegan,
@@ -54,7 +56,7 @@ class ForkServer:
         environ: dict[bytes, bytes],
     ) -> None:
         self._release = release
-        self._reactor = reactor
+        self._reactor = contained_callbacks(reactor, self._recover)
         self._spawner = spawner
         self._cwd = cwd
         self._environ = environ
@@ -77,12 +79,12 @@ class ForkServer:
         process, _ = self._spawner.spawn(
             spec,
             f"zygote/{release.name}",
-            self,
+            contained_calls(self, self._recover),
             reserved=True,
             fork_server=release.name,
             environ=self._environ,
         )
-        process.on_message = lambda frame: self._receive(process, frame)
+        process.on_message = Contained(lambda frame: self._receive(process, frame), self._recover)
         self._process = process
         seconds = IMPORT_SECONDS_MAX + release.import_extension
         self._timer = self._reactor.after(seconds, lambda: self._timed_out(process, seconds))
@@ -102,6 +104,14 @@ class ForkServer:
             self._spawner.kill(self._process)
         self.abandon("its fork server was stopped")
 
+    def _recover(self, problem: str) -> None:
+        """Ends the process and all that wait for it. The next start begins afresh."""
+        if self._process is not None:
+            self._spawner.kill(self._process)
+        for worker in self._waiting_starts():
+            self._spawner.give_up_on(worker, problem)
+        self.abandon(problem)
+
     def abandon(self, problem: str) -> None:
         """Forgets the process, whose exit then has no effect."""
         self._process = None
@@ -113,7 +123,7 @@ class ForkServer:
         waiting = self._waiting
         self._waiting = []
         for then in waiting:
-            then(problem)
+            Contained(then, then)(problem)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
@@ -210,6 +220,7 @@ class ForkServer:
             self._spawner.report(process, problem)
         failure = Reason("crash", f"release {self._release.name}: {problem}")
         for worker in self._waiting_starts():
+            worker.no_resources = process.no_resources
             self._spawner.kill_for(worker, failure)
         self._answer(problem)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
+from otp.core.containment import contained
 from otp.core.reactor import Reactor, Timer
 from otp.core.tree import WireSupervisor
 from otp.releases import save
@@ -97,11 +98,12 @@ class GeneratedSources:
         self._timer.cancel()
         self._timer = None
         self._step = None
-        if problem:
-            self._spawner.report(
-                step,
-                f"later children do not get the sources that this step has changed: {problem}; "
-                "fix that and use `otp deploy`, or restart the node",
-            )
-        self._hold.close()
+        with contained():  # children wait for `resume`
+            if problem:
+                self._spawner.report(
+                    step,
+                    f"later children do not get the sources that this step has changed: {problem}; "
+                    "fix that and use `otp deploy`, or restart the node",
+                )
+            self._hold.close()
         self._resume()

@@ -13,10 +13,12 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from otp.core import import_limit, importer, pickling
+from otp.core.containment import Contained, contained
 from otp.core.frames import ImportFailed, NodeConfig
 from otp.core.reactor import Descriptor, Reactor
 from otp.core.release import NOT_COMPARED, Code, CodeError, moved
 from otp.core.system import forked_programs
+from otp.core.system.folder_writes import patiently
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases import inputs, save, store
 from otp.releases.comparison import Difference, Inputs, compare
@@ -177,7 +179,7 @@ class ReleaseManager:
         if spec.kind == "program" or release is self._in_zygote:
             return ""
         if self._rereads and release is not self.table.first:
-            store.pin(self._config.run_dir)
+            self._store(store.pin, self._config.run_dir)
             self._rereads = False
         self._server(release).start()
         return release.name
@@ -220,12 +222,18 @@ class ReleaseManager:
         """Hides the plug-ins that `new` adds from the other releases in the same folders."""
         self.has_deployed = True
         if any(process.has_unsaved_code for process in self._spawner.processes.values()):
-            store.pin(self._config.run_dir)  # their replacements must not read the disk again
+            # Their replacements must not read the disk again.
+            self._store(store.pin, self._config.run_dir)
         for release in self.table.known.values():
             # New files in a release's own folder are its own: a migration may have written them.
             is_own_folder = bool(self.link) and release.code.hash == new.code.hash
             if release.code.path == new.code.path and not is_own_folder:
-                store.mark_deploy(release.code)
+                self._store(store.mark_deploy, release.code)
+
+    def _store(self, write: Callable[[T], None], argument: T) -> None:
+        """Changes the saved sources. A bad disk draws a warning, but prevents no start."""
+        with contextlib.suppress(OSError):
+            patiently(self._config.run_dir, lambda: write(argument))
 
     def zygote_exited(self) -> None:
         """The fork servers were killed with the zygote. The next starts bring them back."""
@@ -382,7 +390,7 @@ class ReleaseManager:
 
     def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
         """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""
-        result: T | str = "the node could not read the sources; see its output"
+        result: T | str | Exception = ""
 
         def run() -> None:
             nonlocal result
@@ -392,12 +400,16 @@ class ReleaseManager:
                 result = str(error)
             except OSError as error:
                 result = f"cannot read {error.filename or 'the sources'}: {error.strerror}"
+            except Exception as error:  # only the event loop may record it
+                result = error
             finally:
                 os.write(signal_fd, b".")
 
         def finish() -> None:
             self._reactor.forget(Descriptor(done))
-            with cleanup:
+            with cleanup, contained(then):
+                if isinstance(result, Exception):
+                    raise result
                 then(result)
 
         cleanup = contextlib.ExitStack()
@@ -455,7 +467,7 @@ class ReleaseManager:
 
     def collect_soon(self) -> None:
         """Ends unused fork servers, and deletes the sources that no rollback can reach."""
-        self._reactor.at_end_of_round(self._collect)
+        self._reactor.at_end_of_round(Contained(self._collect))
 
     def _collect(self) -> None:
         if self._holds or len(self.table.known) == 1:
@@ -470,7 +482,7 @@ class ReleaseManager:
             self._servers.pop(release).stop()
         unused = self.table.forget_others(used)
         for code in unused:
-            store.discard(code)
+            self._store(store.discard, code)
         if unused:
             # Replaced processes are old objects in reference cycles. A node allocates so little
             # that Python would leave them for a hundred deploys or more.

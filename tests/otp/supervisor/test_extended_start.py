@@ -14,6 +14,7 @@ import otp
 from otp.core.reactor import Reactor
 from otp.core.system import notify
 from otp.core.tree import HealthConfig, WireChild, WireProbe
+from otp.supervisor.notify_sockets import NotifySockets
 from otp.supervisor.probes import EXTENDED_SECONDS_MAX, HealthMonitor
 from otp.supervisor.spawner import ChildProcess
 
@@ -27,7 +28,7 @@ class Start:
         self.time = 1000.0
         self.reactor = reactor
         reactor.now = lambda: self.time
-        self.spawner = Mock(run_dir=str(folder))
+        self.spawner = Mock(notify_sockets=NotifySockets(reactor, str(folder)))
         config = HealthConfig(ready=WireProbe("notify", timeout=TIMEOUT))
         self.process = ChildProcess(1, "", "x", WireChild("x", "program", health=config), Mock())
         self.monitor = HealthMonitor(self.process, config, self.spawner, reactor)
@@ -54,7 +55,7 @@ def start(tmp_path, monkeypatch):
     with closing(Reactor()) as reactor:
         made = Start(reactor, tmp_path)
         yield made
-        made.monitor.stop()
+        made.spawner.notify_sockets.close()
 
 
 def test_a_program_that_keeps_asking_for_time_becomes_ready(start):

@@ -13,7 +13,7 @@ import pytest
 from otp.core.frames import Control, WorkerProgressed
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor, Timer
-from otp.core.system.notify import notify_ready
+from otp.core.system.notify import NotifySocket, notify_ready
 from otp.core.text import Target, parse_http, parse_tcp
 from otp.core.tree import HealthConfig, WireChild, WireProbe
 from otp.supervisor import listeners, probes
@@ -143,8 +143,7 @@ class FakeMonitor:
     """Runs no command: each reports the next of `answers`, or nothing for None."""
 
     def __init__(self, reactor: Reactor, answers: list[str | None]) -> None:
-        self.reactor, self.notify_path = reactor, ""
-        self.notify_uid: int | None = None
+        self.reactor = reactor
         self.os_pid = 0
         self.pid_known: Callable[[], None] = lambda: None
         self.line_matched: Callable[[], None] = lambda: None
@@ -189,19 +188,20 @@ def test_an_attempt_of_a_probe_without_a_time_limit_has_time_to_answer(reactor: 
 def test_a_program_can_be_ready_before_its_pid_is_known(reactor: Reactor) -> None:
     """The zygote sends the pid after the fork, and the program may be faster."""
     monitor, heard = FakeMonitor(reactor, []), list[str]()
-    monitor.notify_path, monitor.notify_uid = f"@otp-test-{os.getpid()}", os.getuid() + 1
-    probe = NotifyProbe(cast(HealthMonitor, monitor), WireProbe("notify"), heard.append)
-    notify_ready(monitor.notify_path)
+    sock = NotifySocket(reactor, f"@otp-test-{os.getpid()}")
+    monitor.notify_socket = lambda: (sock, os.getuid() + 1)
+    NotifyProbe(cast(HealthMonitor, monitor), WireProbe("notify"), heard.append)
+    notify_ready(sock.path)
     reactor.run_once()
     assert heard == []
     monitor.os_pid = os.getppid()  # the sender is a child of the program
     monitor.pid_known()
     assert heard == [""]
     monitor.os_pid = 2**22 + 1  # another program
-    notify_ready(monitor.notify_path)
+    notify_ready(sock.path)
     reactor.run_once()
     assert heard == [""]
-    probe.stop()
+    sock.close()
 
 
 class FakeSpawner:
@@ -342,16 +342,3 @@ def test_a_line_that_arrives_after_the_exit_is_ignored(reactor):
     watch.line_matched()
 
     assert spawner.ready == 0
-
-
-def test_a_notify_socket_that_cannot_be_created_gets_another_address(reactor, tmp_path):
-    monitor = FakeMonitor(reactor, [])
-    monitor.notify_path = str(tmp_path / "missing" / "notify-1")
-    heard = []
-    probe = NotifyProbe(monitor, WireProbe("notify"), heard.append)
-
-    notify_ready(monitor.notify_path)
-    until(reactor, lambda: heard)
-    probe.stop()
-
-    assert heard == [""]

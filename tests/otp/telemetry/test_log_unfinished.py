@@ -103,7 +103,8 @@ def test_an_unfinished_match_counts_when_the_timeout_expires(has_match):
     spawner = Mock(run_dir="")
     reactor = Mock(now=lambda: 1000.0)
     monitor = HealthMonitor(process, config, spawner, reactor)
-    monitor.has_unfinished_match = has_match
+    if has_match:
+        monitor.unfinished_line_matched()
     monitor.initialised()
     assert not spawner.set_ready.called
 

@@ -1,0 +1,44 @@
+"""Gives a feature of the node an event loop whose callbacks are all contained."""
+
+from __future__ import annotations
+
+from functools import partialmethod
+from typing import Any, cast
+
+from otp.core.containment import Contained, Recover, skip
+from otp.core.reactor import Callback, HasFileno, Reactor, Timer
+
+
+class _Callbacks:
+    def __init__(self, reactor: Reactor, recover: Recover) -> None:
+        self._reactor = reactor
+        self._recover = recover
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._reactor, name)
+
+    def after(self, seconds: float, callback: Callback) -> Timer:
+        return self._reactor.after(seconds, Contained(callback, self._recover))
+
+    def at_end_of_round(self, callback: Callback) -> None:
+        self._reactor.at_end_of_round(Contained(callback, self._recover))
+
+    def _watch(self, how: str, source: HasFileno, callback: Callback | None) -> None:
+        def recover(problem: str) -> None:
+            self._reactor.forget(source)  # it may still be ready, and the loop would spin
+            self._recover(problem)
+
+        getattr(self._reactor, how)(source, callback and Contained(callback, recover))
+
+    read = partialmethod(_watch, "read")
+    write = partialmethod(_watch, "write")
+    when_writable = partialmethod(_watch, "when_writable")
+
+
+def contained_callbacks(reactor: Reactor, recover: Recover = skip) -> Reactor:
+    """Returns the event loop for a feature: each callback that it registers is `Contained`.
+
+    A source whose callback has failed is no longer watched. A timer that renews itself must do so
+    first, or in `recover`.
+    """
+    return cast(Reactor, _Callbacks(reactor, recover))

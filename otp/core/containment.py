@@ -1,0 +1,129 @@
+"""Keeps an unexpected exception in the node from costing more than its subject.
+
+Every exception ends the node, unless it is raised behind a boundary: `contained` or `converted`.
+A boundary surrounds one call into a feature. The event loop has none, since a single callback may
+serve a probe, a supervisor and the mailroom, and nobody could tell whose state is damaged.
+
+Features call back into the supervisors, the spawner and the mailroom. Those entries are `critical`:
+their exceptions pass all boundaries above them. docs/otp/how-it-works.md has the rules.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, TypeVar, cast
+
+import msgspec
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+Recover = Callable[[str], object]
+"""Limits the damage of an exception. It gets the problem, in words for the user."""
+
+OUT_OF_RESOURCES = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
+"""Errors that can pass without a change by the user."""
+_SYSTEM_ERRORS = {
+    *OUT_OF_RESOURCES,
+    *(errno.EAGAIN, errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE),
+}
+
+listener: Callable[[Exception], str] | None = None
+"""Records an exception, and returns the problem. Only a running node sets it. Without it, nothing
+is contained, so no unit test and no simulator can overlook an exception."""
+
+
+def is_system_error(error: BaseException) -> bool:
+    """Whether the machine lacks something or has a bad disk, so that no code is to blame."""
+    return getattr(error, "errno", None) in _SYSTEM_ERRORS
+
+
+class Fatal(BaseException):
+    """A `critical` function was interrupted, so its state cannot be trusted."""
+
+
+class Mistake(Exception):
+    """Stands for an exception that has been recorded: see `converted`."""
+
+
+def critical(function: F) -> F:
+    """Makes each exception of a function end the node, whoever has called it."""
+
+    @wraps(function)
+    def call(*args: Any, **options: Any) -> Any:
+        try:
+            return function(*args, **options)
+        except Exception as error:
+            if listener is None:
+                raise
+            raise Fatal from error
+
+    return cast(F, call)
+
+
+def skip(problem: str) -> None:
+    """Bookkeeping needs no repair."""
+
+
+class contained:
+    """Records an exception of the block, calls `recover`, and goes on after the block."""
+
+    def __init__(self, recover: Recover = skip) -> None:
+        self._recover = recover
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        if listener is None or not isinstance(error, Exception):
+            return False
+        problem = listener(error)
+        with contained():  # it may need the code that has just failed
+            self._recover(problem)
+        return True
+
+
+class converted:
+    """Records an unexpected exception of the block, and raises the first of these classes instead.
+
+    Its handlers then clean up as after any failure.
+    """
+
+    def __init__(self, *expected: type[Exception]) -> None:
+        self._expected = expected
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if listener and isinstance(error, Exception) and not isinstance(error, self._expected):
+            raise self._expected[0](listener(error))
+
+
+class Contained(msgspec.Struct, frozen=True):
+    """A function behind a boundary, which returns None after an exception.
+
+    Equal ones count as one, as in `Reactor.at_end_of_round`.
+    """
+
+    function: Callable[..., Any]
+    recover: Recover = skip
+
+    def __call__(self, *args: Any, **options: Any) -> Any:
+        with contained(self.recover):
+            return self.function(*args, **options)
+
+
+class _Calls(msgspec.Struct, frozen=True):
+    _feature: Any
+    _recover: Recover
+
+    def __getattr__(self, name: str) -> Any:
+        value = getattr(self._feature, name)
+        return Contained(value, self._recover) if callable(value) else value
+
+
+def contained_calls(feature: T, recover: Recover = skip) -> T:
+    """Returns a read-only view of an object, in which each method is `Contained`."""
+    return cast(T, _Calls(feature, recover))

@@ -1,0 +1,66 @@
+"""Holds the sockets of `ready: notify`, and passes each on to the next process of its child.
+
+A restart then writes nothing to the run directory, whose disk may have stalled.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from otp.core.reactor import Reactor
+from otp.core.system.notify import NotifySocket, abstract_address, public_address
+
+IDLE_MAX = 128
+"""How many sockets wait for a next process. Children can be added under ever new names."""
+
+
+class NotifySockets:
+    """A socket stays with one child, so that no stray message can make another one ready."""
+
+    def __init__(self, reactor: Reactor, run_dir: str) -> None:
+        self._reactor = reactor
+        self._run_dir = run_dir
+        self._used: dict[int, tuple[str, NotifySocket]] = {}  # with the address, by serial
+        self._idle: dict[str, NotifySocket] = {}  # by the address of the child
+
+    def take(self, serial: int, address: str, *, public: bool) -> NotifySocket:
+        """Returns the socket for a new process. Raises OSError."""
+        sock = self._idle.get(address)
+        # A cleaner may have removed its file. And after a stall, a file may be possible again.
+        if sock is not None and sock.is_public == public and os.path.exists(sock.path):
+            del self._idle[address]
+        else:
+            sock = self._bind(serial, public)
+        self._used[serial] = address, sock
+        return sock
+
+    def _bind(self, serial: int, public: bool) -> NotifySocket:
+        # Only an attempt shows whether a folder works: after an I/O error, ext4 can refuse writes
+        # that `access` still permits.
+        if not public:
+            with suppress(OSError):
+                return NotifySocket(self._reactor, os.path.join(self._run_dir, f"notify-{serial}"))
+        with suppress(OSError):
+            return NotifySocket(self._reactor, public_address(), public=True)
+        return NotifySocket(self._reactor, abstract_address(), public=True)
+
+    def release(self, serial: int) -> None:
+        """The process and its orphans are gone, so none of them can send any more."""
+        if serial in self._used:
+            address, sock = self._used.pop(serial)
+            self._close(address)
+            self._idle[address] = sock
+            if len(self._idle) > IDLE_MAX:
+                self._close(next(iter(self._idle)))
+
+    def _close(self, address: str) -> None:
+        if address in self._idle:
+            self._idle.pop(address).close()
+
+    def close(self) -> None:
+        """Closes all sockets, and removes their files."""
+        for serial in [*self._used]:
+            self.release(serial)
+        for address in [*self._idle]:
+            self._close(address)
