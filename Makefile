@@ -238,6 +238,8 @@ soak: $(READY)
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \
+	$(BIN)/python -m tests.failures.readiness --seed $$seed --minutes $$((2 * $(SOAK_MINUTES))) \
+		|| failed="$$failed readiness"; \
 	$(BIN)/python -m tests.shop --seed $$seed --minutes $(SOAK_MINUTES) || failed="$$failed shop"; \
 	$(BIN)/python -m tests.chaos --seed $$seed --nodes 8 --minutes $(SOAK_MINUTES) $(SOAK_LINKS) \
 		|| { [ $$? -eq 77 ] && skipped="$$skipped chaos"; } || failed="$$failed chaos"; \

@@ -32,6 +32,8 @@ _SYSTEM_ERRORS = {
 listener: Callable[[Exception], str] | None = None
 """Records an exception, and returns the problem. Only a running node sets it. Without it, nothing
 is contained, so no unit test and no simulator can overlook an exception."""
+count = 0
+"""How many exceptions it has got."""
 
 
 def is_system_error(error: BaseException) -> bool:
@@ -62,6 +64,13 @@ def critical(function: F) -> F:
     return cast(F, call)
 
 
+def _record(error: Exception) -> str:
+    global count
+    assert listener is not None
+    count += 1
+    return listener(error)
+
+
 def skip(problem: str) -> None:
     """Bookkeeping needs no repair."""
 
@@ -78,7 +87,7 @@ class contained:
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
         if listener is None or not isinstance(error, Exception):
             return False
-        problem = listener(error)
+        problem = _record(error)
         with contained():  # it may need the code that has just failed
             self._recover(problem)
         return True
@@ -98,7 +107,7 @@ class converted:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if listener and isinstance(error, Exception) and not isinstance(error, self._expected):
-            raise self._expected[0](listener(error))
+            raise self._expected[0](_record(error))
 
 
 class Contained(msgspec.Struct, frozen=True):

@@ -143,7 +143,7 @@ class LoggerManager:
         self.capturing = False
         for report in self._waiting:
             if report.line:
-                self.write(report.line)
+                self._write(report.line)
         self._waiting.clear()
         self._stderr.finish(FLUSH_SECONDS_MAX)
         for captured in self._captured.values():
@@ -188,7 +188,7 @@ class LoggerManager:
     def _receive(self, frame: bytes) -> bool:
         """Handle a control message of the logger. False for those that every worker sends."""
         message = _decode(frame)
-        with contained():
+        with contained(self._abandon_exited):
             match message:
                 case OutputRead(serial):
                     if (captured := self._captured.pop(serial, None)) is not None:
@@ -215,6 +215,12 @@ class LoggerManager:
                 case _:
                     return False
         return True
+
+    def _abandon_exited(self, problem: str) -> None:
+        """The message that was lost may have been an `OutputRead`."""
+        for captured in [*self._captured.values()]:
+            if captured.exited:
+                self.abandon(captured.process)
 
     def _drop_harmful_report(self) -> None:
         """Drop the first unfinished report if it has crashed several loggers."""
@@ -339,7 +345,7 @@ class LoggerManager:
     def _log(self, path: str, at: float, line: str, sentence: str) -> None:
         if not self.capturing:
             if line:
-                self.write(line)
+                self._write(line)
             return
         self._serial += 1
         report = LogReport(self._serial, path, at, line, sentence)
@@ -349,8 +355,12 @@ class LoggerManager:
             self._stderr.dropped += 1
         self._send(report)
 
-    def write(self, line: str) -> None:
-        """Write a line to stderr, without the logger."""
+    def write_now(self, line: str) -> None:
+        """Write a line to stderr without the logger, and even if the event loop has ended."""
+        self._write(line)
+        self._stderr.flush()
+
+    def _write(self, line: str) -> None:
         self._stderr.write(line.encode(errors="backslashreplace") + b"\n")
 
 

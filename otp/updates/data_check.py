@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from otp.core.containment import contained_calls
+from otp.core.containment import contained
 from otp.core.messages import Reason
 from otp.core.release import MODULE, CallsCheck, DataCheck, Verdict
 from otp.core.system.folder_writes import patiently
@@ -138,7 +138,7 @@ class DataChecker:
         )
         self._then = then
         self._process, self._mailbox = self._supervisors.launcher.spawn_unsupervised(
-            spec, f"{address}/{spec.id}", release, contained_calls(self, then)
+            spec, f"{address}/{spec.id}", release, self
         )
 
     def close(self) -> None:
@@ -151,12 +151,14 @@ class DataChecker:
 
     def process_exited(self, process: ChildProcess, reason: Reason) -> None:
         self._supervisors.launcher.unsupervised_exited(process, reason)
-        result: Verdict | str = reason.text or str(reason)
-        with suppress(OSError, ValueError):
-            result = msgspec.msgpack.decode(self._file.read_bytes(), type=Verdict)
         self._process = None
         if self._mailbox is not None:
             self._mailbox.close()
-        with suppress(OSError):
-            patiently(self._spawner.run_dir, lambda: self._file.unlink(missing_ok=True))
-        self._then(result)
+
+        with contained(self._then):
+            result: Verdict | str = reason.text or str(reason)
+            with suppress(OSError, ValueError):
+                result = msgspec.msgpack.decode(self._file.read_bytes(), type=Verdict)
+            with suppress(OSError):
+                patiently(self._spawner.run_dir, lambda: self._file.unlink(missing_ok=True))
+            self._then(result)

@@ -273,18 +273,19 @@ class Deployer:
             try:
                 with aborting():
                     yield from self._try_out(rollout, changes, tree)
-                    yield from self._move_link(new)
+                    warning = yield from self._move_link(new)
             except UpdateAborted as error:
                 self._code.has_passed = False  # it is set before the link moves, which may fail
                 outcome = yield from self._undo(rollout, before)
                 raise UpdateAborted(f"{error}; {outcome}", state=error.state) from None
+            self._summary.report(committed=True, step="reloading")  # first: no undo follows now
+            self._summary.warn(warning)
             # No wait until the pins are set again: `record` clears them, and a child that
             # restarted in between would get code that no longer knows it.
             record()
             self._memory.commit()
             rollout.hold_back()
             self._durable.commit_upgrades(upgrading, new)
-            self._summary.report(committed=True, step="reloading")
             self._note_programs(changes)
             switched = [switch.change for switch in changes.specs.values()]
             yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
@@ -477,8 +478,8 @@ class Deployer:
         yield from reloader.declare(change, fresh=change.spec.id)
         self._supervisors.child(path).mark_finished()
 
-    def _move_link(self, new: Release) -> Steps[None]:
-        """Commits the deploy: from here on, a new node would start the new release."""
+    def _move_link(self, new: Release) -> Steps[str]:
+        """Commits the deploy, so a new node would start the new release. Returns any warning."""
         problem = yield from self._code.folders.sync(new)
         self._code.check_trial()
         if problem:
@@ -501,7 +502,7 @@ class Deployer:
         self._code.has_passed = True
         if link and (problem := (yield lambda resume: self._releases.in_thread(move, resume))):
             raise UpdateAborted(problem)
-        self._summary.warn("".join(warnings))
+        return "".join(warnings)
 
     # ------------------------------------------------------------ the undo
 

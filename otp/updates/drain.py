@@ -53,7 +53,7 @@ class Drainer:
         replacement = Replacement(
             old,
             Contained(is_successor, self._update.fail),
-            changed=self._update.wake_soon,
+            changed=Contained(self._update.wake_soon, self._update.fail),
             is_seamless=inherits,
         )
         self._update.switchover.begin(replacement)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from otp.core import requests
-from otp.core.containment import contained
+from otp.core.containment import Contained, contained, critical
 from otp.core.frames import Failure
 from otp.core.release import NOT_COMPARED
 from otp.core.requests import Condition, DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
@@ -127,7 +127,7 @@ class UpdateQueue:
             respond(Failure("noproc", f"the update {request.id}"))
         else:
             self._watchers.append((update, request, respond))
-            self._reactor.at_end_of_round(self._answer_watchers)
+            self._reactor.at_end_of_round(Contained(self._answer_watchers))
 
     def cancel(self, id: str) -> UpdateInfo | Failure:
         """Ends an update after its current process."""
@@ -375,6 +375,7 @@ class UpdateQueue:
 
     # ------------------------------------------------------------ scheduling
 
+    @critical
     def _begin_next(self) -> None:
         for update in list(self._current):
             if update.info.state != "waiting":
@@ -395,8 +396,9 @@ class UpdateQueue:
             return False  # scaling repairs nothing, and an autoscaler must not silence the warning
         return (_is_reload(update) and _is_reload(earlier)) or _share(update, earlier)
 
+    @critical
     def _changed(self, update: Update) -> None:
-        self._reactor.at_end_of_round(self._answer_watchers)
+        self._reactor.at_end_of_round(Contained(self._answer_watchers))
         if not update.info.has_ended:
             return
         update.progress.info = replace(update.info, ended=time.time(), is_reload=_is_reload(update))

@@ -37,7 +37,7 @@ from otp.updates.groups import GroupKeeper
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
 from otp.updates.singletons import claiming
-from otp.updates.steps import Steps, UpdateAborted, aborting
+from otp.updates.steps import Interrupted, Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 REMOVE_ATTEMPTS_MAX = 3
@@ -187,6 +187,9 @@ class Reloader:
         try:
             with aborting():
                 answer = yield from self._start(path, if_failed="stay")
+        except Interrupted as error:
+            yield from self._replacer.stop(path)  # it may have started
+            answer = Failure("supervisor", str(error))
         except UpdateAborted as error:
             if error.state == "failed":  # a tree that starts again must not have it
                 self._supervisors.declare(apply(self._supervisors.tree, undo))

@@ -176,6 +176,7 @@ class ProcessReplacer:
             begin()
         else:  # without waiting for the answer, so that no other request comes between the two
             self._progress.enter(path, "stopping", _shutdown_seconds(current))
+            self._note_stop(path)
             self._supervisors.request(supervisor.pid, StopChild(id, returns=True), has_stopped)
         answer = yield from self.start(path, request, why)
         if spec is not None and ran and not isinstance(answer, Failure):
@@ -501,6 +502,7 @@ class ProcessReplacer:
         """Starts a process. Returns the child after its trial period, or the `Failure`."""
         supervisor = self._supervisors.supervisor_at(path[:-1])
         answer = yield from self._ask_in_turn(path, request)
+        self._update.to_return.discard(path)
         if isinstance(answer, ChildInfo):
             self._progress.emit(path, "started" if answer.process else "finished", answer.pid, why)
         if isinstance(answer, ChildInfo) or error_word(answer) == "start_failed":
@@ -570,10 +572,15 @@ class ProcessReplacer:
         yield from self.stop(path, returns=True)
         return Failure("supervisor", f"start_failed: {reasons[0]}")
 
+    def _note_stop(self, path: Path) -> None:
+        if self._supervisors.child(path).is_active:
+            self._update.to_return.add(path)
+
     def stop(self, path: Path, *, returns: bool = False) -> Steps[None]:
         """Stops a child. `returns` means that this update will start it again."""
         spec = self._supervisors.child(path).spec
         self._progress.enter(path, "stopping", _shutdown_seconds(spec) if spec else 0.0)
+        self._note_stop(path)
         answer = yield from self._update.ask(path, StopChild(path[-1], returns=returns))
         if not isinstance(answer, Failure):
             self._progress.emit(path, "stopped")

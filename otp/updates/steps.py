@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, TypeVar
 
-from otp.core.containment import contained, converted
+from otp.core.containment import contained, converted, critical
 from otp.core.requests import (
     UpdateState,
 )
@@ -39,19 +39,26 @@ class SupervisorGone(UpdateAborted):
     """Ends a step because the child's supervisor is stopping or has exited. It may come back."""
 
 
+class Interrupted(UpdateAborted):
+    """Stands for an unexpected exception, which may have come at any point of a step."""
+
+
 def aborting() -> converted:
     """Turns an unexpected exception into `UpdateAborted`, so that the update is undone as usual.
 
     It surrounds the body of each `try` that handles `UpdateAborted`. A test checks that.
     """
-    return converted(UpdateAborted)
+    return converted(Interrupted, UpdateAborted)
 
 
 Finished = Callable[[UpdateAborted | None], None]
 
 
 class Driver:
-    """Runs the coroutines of one update, one step at a time."""
+    """Runs the coroutines of one update, one step at a time.
+
+    It contains their exceptions, but not its own: a lost coroutine would hold messages for ever.
+    """
 
     def __init__(self) -> None:
         self._ready: deque[tuple[Steps[None], Finished, Any]] = deque()
@@ -80,17 +87,16 @@ class Driver:
             if error is not None:
                 raise error
 
+    @critical
     def _resume(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
         # An answer may arrive while its request is being sent. Queueing it keeps the stack flat.
         self._ready.append((steps, finished, answer))
         if self._is_running:
             return
         self._is_running = True
-        try:
-            while self._ready:
-                self._step(*self._ready.popleft())
-        finally:
-            self._is_running = False
+        while self._ready:
+            self._step(*self._ready.popleft())
+        self._is_running = False
 
     def _step(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
         waiting = [steps]
@@ -108,5 +114,5 @@ class Driver:
         except UpdateAborted as error:
             finished(error)
         else:
-            with contained(lambda problem: resume(UpdateAborted(problem))):
+            with contained(lambda problem: resume(Interrupted(problem))):
                 begin(resume)

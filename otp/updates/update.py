@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
+from otp.core import containment
 from otp.core.contained_reactor import contained_callbacks
 from otp.core.containment import Contained, contained
 from otp.core.frames import Failure
@@ -68,6 +69,9 @@ class Update:
         self.cancelled_by = ""
         self.next_pause = 0.0
         """The `pause` of the child that was replaced last."""
+        self.to_return: set[Path] = set()
+        """The running children that it has stopped, and has not tried to start since."""
+        self._exceptions_before = containment.count
         self._pause = pause
         self._changed = changed
         self._mistake = ""  # the problem with one of its callbacks
@@ -82,17 +86,28 @@ class Update:
     def begin(self) -> None:
         """Starts the steps."""
         self.first_serial = self.supervisors.next_serial
-        self.progress.set(state="running")
-        self.driver.start(self.steps, self._finished)
+        with contained(self._end_plainly):
+            self.progress.set(state="running")
+            self.driver.start(self.steps, self._finished)
 
     def _finished(self, error: UpdateAborted | None) -> None:
         if self._mistake:
             error = UpdateAborted(str(error or f"{self._mistake}; its changes stay"))
         with contained(self._end_plainly):
+            if error is not None and containment.count > self._exceptions_before:
+                self._bring_back()
             if error is None:
                 self.progress.set(state="done", child="", phase="")
             else:
                 self.progress.set(state=error.state, problem=str(error), phase="")
+
+    def _bring_back(self) -> None:
+        """An exception may have come between a stop and its start, where no step expects one."""
+        for path in self.to_return:
+            child = self.supervisors.child(path)
+            if child.parent and child.spec and not self.is_stopped(path):
+                request = e.ReplaceChild(child.id, if_failed="resume")
+                self.supervisors.request(child.parent.pid, request, lambda answer: None)
 
     def _end_plainly(self, problem: str) -> None:
         """An update that never ends would hold up all later ones."""
@@ -229,7 +244,7 @@ class Update:
     def wake_soon(self) -> None:
         """Makes all waits check their conditions at the end of this round of the event loop."""
         # Not at once: the supervisor has yet to handle the start or the exit.
-        self.supervisors.reactor.at_end_of_round(self._wake)
+        self.reactor.at_end_of_round(self._wake)
 
     def _wake(self) -> None:
         for watcher in list(self._watchers):

@@ -20,6 +20,7 @@ STEPS = (
     Step("very-long", f"{WITH_TOOLS} make test-long ARGS='-m very_long'", minutes_max=120),
     Step("properties", "make test-long ARGS='-m hypothesis'", minutes_max=120),
     Step("shop", ".venv/bin/python -m tests.shop --seed 4 --minutes 1", minutes_max=15),
+    Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
     Step("test-compat", "make test-compat ALL=1", minutes_max=120),
     Step("test-previous", "make test-previous", minutes_max=45),
     Step("test-lowest", "make test-lowest", minutes_max=45),

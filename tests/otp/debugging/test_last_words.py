@@ -9,7 +9,9 @@ import pytest
 
 import otp
 from otp.client.control.last_output import _without_stack
+from otp.core.requests import TerminateChild
 from tests.otp.debugging import stuck_workers as w
+from tests.system.help import PATIENCE_SECONDS
 
 long = pytest.mark.long
 CALL_TIMEOUT = "a call took longer than `call_timeout`"
@@ -66,7 +68,8 @@ def test_a_slow_shutdown_but_no_kill_by_request(start, capfd):
         otp.ChildSpec("brutal", w.Busy, shutdown="brutal_kill"),
     )
     for id, count in (("w", 1), ("inner", 1), ("brutal", 0)):
-        node.terminate_child("/", id)
+        # `terminate_child` would wait for ever if the time limit were lost.
+        node.control.ask(TerminateChild(id), to="/", timeout=PATIENCE_SECONDS)
         log = capfd.readouterr().err
         assert log.count("killed by a timeout") == log.count("in_task") == count
 

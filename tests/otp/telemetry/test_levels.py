@@ -29,6 +29,8 @@ def weights(facts):
         ("invalid_tree", "doubts", "warnings"),
         ("etcd_member", "doubts", "warnings"),
         ("dropped_logs", "doubts", "warnings"),
+        ("bad_disk", "doubts", "warnings"),
+        ("internal_error", "warnings", "warnings"),
         ("certificate", "doubts", "warnings"),
         ("changed_tree", "notes", "notes"),
         ("changed_option", "notes", "notes"),
