@@ -82,8 +82,9 @@ OTP: Final[Tables] = {
         "OTP_PID": "For a [`stop_command`](fields.md#stop-a-program-with-a-command): the pid of "
         "the program to stop.",
         "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
-        "messages such as `READY=1`, as under systemd. If the node cannot create its file, as on a "
-        "read-only disk, it is an abstract address, which begins with `@`.",
+        "messages such as `READY=1`, as under systemd. A restart keeps the address. If the node "
+        "cannot create its file, or the disk takes more than a second, it is an abstract address, "
+        "which begins with `@`.",
         "LISTEN_FDS LISTEN_PID": "For programs with a `socket` and no `{socket}` in their "
         "`command`: `1` and the program's pid, as in systemd's socket activation. The socket is "
         "file descriptor 3.",
@@ -144,6 +145,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "BALLOT_ABSENT_SECONDS BALLOT_WRITER_SECONDS": "change timeouts in tests",
     "PYTHONHASHSEED": "makes the two processes of `check_projection` differ",
     "OTP_FAULTS": "lets `otp.testing` inject faults",
+    "OTP_MISTAKES_FILE": "lets a contained exception fail the tests",
     "OTP_TEST_LONG_PATH": "turns off the short path of calls, so that tests run both ways",
     "OTP_TEST_FOLDER": "lets the nodes of `otp_start` use a `tmp_path` in RAM",
     "PYTEST_CURRENT_TEST": "makes the refusal of a folder in RAM name the fixture to use",

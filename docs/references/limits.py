@@ -247,6 +247,7 @@ OTP: Final[Mapping[str, str]] = {
         a line of output | {otp.telemetry.logger:LINE_BYTES_MAX bytes}, or
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are
             split
+        log lines that wait for a stalled disk | {otp.telemetry.log_writer:BUFFER_BYTES bytes}
         an unfinished line | `otp logs` shows its last
             {otp.telemetry.log_unfinished:SHOWN_BYTES_MAX bytes}; `ready` finds a match of up to
             about {otp.telemetry.log_unfinished:MATCH_BYTES_MAX bytes} in it

@@ -65,7 +65,7 @@ def critical(function: F) -> F:
 
 
 def _record(error: Exception) -> str:
-    global count
+    global count  # noqa: PLW0603
     assert listener is not None
     count += 1
     return listener(error)

@@ -54,6 +54,11 @@ class NotifySockets:
             if len(self._idle) > IDLE_MAX:
                 self._close(next(iter(self._idle)))
 
+    def discard(self, serial: int) -> None:
+        """Closes the socket of a process, instead of keeping it."""
+        if serial in self._used:
+            self._used.pop(serial)[1].close()
+
     def _close(self, address: str) -> None:
         if address in self._idle:
             self._idle.pop(address).close()
@@ -61,6 +66,6 @@ class NotifySockets:
     def close(self) -> None:
         """Closes all sockets, and removes their files."""
         for serial in [*self._used]:
-            self.release(serial)
+            self.discard(serial)
         for address in [*self._idle]:
             self._close(address)

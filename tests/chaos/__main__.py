@@ -29,6 +29,7 @@ from tests.chaos.sleepers import EARLY, SLEEPERS, VOTING_SECONDS, Sleeper
 from tests.chaos.testbed import TOKEN, Testbed, socket_dir
 from tests.chaos.timeline import Seen, examine, explain, measure_pauses, watch
 from tests.chaos.wire import Conditions
+from tests.support.mistakes import MistakesFile
 
 COMMANDS_PER_SECOND_MIN = 10
 """For each election. With less load, the run is void."""
@@ -243,4 +244,5 @@ async def run_and_exit(options: argparse.Namespace, conditions: Conditions | Non
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with MistakesFile():
+        sys.exit(main())

@@ -89,7 +89,7 @@ def run(seed, seconds):
             with _overloaded(seconds):
                 for path in programs:
                     node.kill(path.removeprefix("root/"))
-                time.sleep(seconds)
+                time.sleep(seconds)  # noqa: TID251 - the length of the fault
             calm.touch()
 
             eventually(

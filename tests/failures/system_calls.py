@@ -83,7 +83,7 @@ def fail_system_call(process, call, error):
     with lab() as node:
         with _traced(node, process, *options, f"inject={call}:error={error}"):
             dead = node.kill_victims()
-            time.sleep(OUTAGE_SECONDS)
+            time.sleep(OUTAGE_SECONDS)  # noqa: TID251 - the length of the fault
         with _traced(node, process, *options, f"inject={call}:error={error}:when=1+3") as trace:
             node.seconds = 10.0
             node.work()

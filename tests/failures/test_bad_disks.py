@@ -73,10 +73,11 @@ class Site:
     def __init__(self, folder, disk, **logs):
         self.folder = folder
         python = [sys.executable, "-S", "-c"]
+        logs |= {"dir": f"{disk}/logs", "output": "none", "format": "raw", "max_bytes": "infinity"}
         tree = {
             "id": "shop",
             "max_restarts": 100,
-            "node": {"logs": {"dir": f"{disk}/logs", "output": "none", "format": "raw", **logs}},
+            "node": {"logs": logs},
             "children": [
                 {"id": "talker", "command": [*python, TALKER], "ready": {"log": "up"}},
                 {"id": "line", "command": [*python, TALKER], "ready": {"log": "up"}},
@@ -142,7 +143,7 @@ def test_a_frozen_disk_stops_no_restart_no_status_and_no_program(tmp_path, disk)
             wait(site.has_talked)
 
             for id in ("line", "notify", "counter"):
-                with node.expect(otp.ChildStarted, f"shop/{id}", within=PATIENCE_SECONDS):
+                with node.expect(otp.ChildStarted, f"shop/{id}", timeout=PATIENCE_SECONDS):
                     node.kill(id)
             assert site.notify_address("notify") == address == str(Path(address).resolve())
             node.restart_child("/", "late")

@@ -29,11 +29,13 @@ def test_restarts_wait_and_probes_do_not_fail(otp_start, process):
     before = {one.path: one.pid for one in node.processes()}
     pid = node.pid if process == "node" else before["zygote"]
 
-    with node.expect(otp.NodeFault, within=PATIENCE_SECONDS) as skipped:
-        with node.expect(otp.RestartDelayed, "root/victim", within=PATIENCE_SECONDS):
-            limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-            resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
-            node.kill("victim")
+    with (
+        node.expect(otp.NodeFault, timeout=PATIENCE_SECONDS) as skipped,
+        node.expect(otp.RestartDelayed, "root/victim", timeout=PATIENCE_SECONDS),
+    ):
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        node.kill("victim")
     resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
     assert "its `liveness` probe cannot run" in skipped.report.text

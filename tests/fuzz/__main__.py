@@ -26,6 +26,7 @@ from otp.client.run_dir import socket_in
 from otp.core.requests import GetDeclared, Subscribe
 from otp.core.transport import with_length
 from tests.fuzz.frames import Frames
+from tests.support.mistakes import MistakesFile
 from tests.support.ports import ports_in_a_row
 
 KEY = b"the key of the fuzzer"
@@ -174,4 +175,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with MistakesFile():
+        sys.exit(main())

@@ -20,6 +20,7 @@ from pathlib import Path
 from otp.testing import DISK_FOLDER
 from tests.shop.editions import Edition
 from tests.shop.year import play, random_steps, say
+from tests.support.mistakes import MistakesFile
 from tests.support.orphans import mark_session
 
 
@@ -48,4 +49,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with MistakesFile():
+        main()

@@ -31,6 +31,7 @@ from tests.chaos.durable.history import Call, violations
 from tests.chaos.durable.singletons import Singletons
 from tests.chaos.durable.testbed import WITNESS_DIR, block, three_servers, type_in, wait_for
 from tests.chaos.machines import DISKS, EXIT_FAILED
+from tests.support.mistakes import MistakesFile
 
 SHARDS = 4
 CALLERS = 6
@@ -264,4 +265,5 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    with MistakesFile():
+        main()

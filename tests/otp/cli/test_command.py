@@ -5,6 +5,7 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
+from otp.cli.command import signal_number
 from otp.client.control import lifecycle
 from otp.client.control.lifecycle import unstable
 from otp.client.control_connection import ControlConnection
@@ -88,3 +89,8 @@ class ExitingNode:
 def test_a_node_without_its_root_is_not_stable() -> None:
     with pytest.raises(EOFError):
         lifecycle._wait_until_stable(cast(ControlConnection, ExitingNode()), "", 60.0)
+
+
+@pytest.mark.parametrize("text", ["15", "TERM", "term", "SIGTERM", "sigterm"])
+def test_a_signal_has_a_number_and_two_names(text):
+    assert signal_number(text) == 15

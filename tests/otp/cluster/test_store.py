@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from otp.cluster.board import Member
-from otp.cluster.store import BoardStore
+from otp.cluster.store import BoardStore, _open_etcd
 from otp.copies.coordination import open_records
 from otp.copies.documents import Write
 from otp.copies.records import CoordinationError
@@ -98,3 +98,12 @@ def test_a_change_in_etcd_can_skip_its_read_but_only_etcd_refuses_one(tmp_path):
             assert store.change(renew, skip_read=True)[1].version == 4
             other.change(renew)
             assert store.change(lambda _: None, skip_read=True)[1].version == 5
+
+
+def test_each_tree_has_its_own_board_in_etcd():
+    options = EtcdOptions(endpoints=["http://127.0.0.1:1"], prefix="/otp/")
+
+    with mock.patch("otp.copies.etcd_document.EtcdDocument") as document:
+        _open_etcd(options, "shop", mock.Mock(), lease=15)
+
+    assert document.call_args.args[0].prefix == "otp/shop/@cluster"

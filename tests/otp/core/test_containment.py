@@ -53,9 +53,8 @@ def test_a_boundary_records_recovers_and_goes_on():
 
 
 def test_a_critical_function_passes_every_boundary():
-    with containing() as errors, pytest.raises(Fatal) as raised:
-        with contained(), converted(ValueError):
-            Contained(critical(explode))()
+    with containing() as errors, pytest.raises(Fatal) as raised, contained(), converted(OSError):
+        Contained(critical(explode))()
 
     assert isinstance(raised.value.__cause__, Planted)
     assert errors == []

@@ -72,7 +72,7 @@ def test_a_request_that_hits_a_bug_fails_and_costs_nothing_else(otp_start, tmp_p
     environ = programs.environ(PYTHONPATH=f"{tmp_path}:{programs.ROOT}")
     node = otp_start(programs.tree(), environ=environ)
 
-    with pytest.raises(otp.SupervisorError, match="ZeroDivisionError.*please report it"):
+    with pytest.raises(otp.SupervisorError, match=r"ZeroDivisionError.*please report it"):
         node.which_children("/")
 
     with node.expect(otp.ChildStarted, "root/counter"):

@@ -83,7 +83,7 @@ def run(kind, failing_call):
 
 def check(kind, failing_call):
     with containing() as errors:
-        node, calls = run(kind, failing_call)
+        node, _ = run(kind, failing_call)
 
     info = node.info
     assert errors

@@ -21,6 +21,7 @@ import otp
 from otp.client.control.deploy import Deployment
 from otp.core.requests import UpdateInfo
 from otp.testing import eventually
+from tests.support.mistakes import MistakesFile
 from tests.support.orphans import mark_session
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases import commits
@@ -224,4 +225,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with MistakesFile():
+        main()

@@ -27,6 +27,7 @@ import otp
 from otp.core.requests import CancelUpdate, ProcessInfo, Rollback, UpdateInfo, WatchUpdate
 from otp.testing import eventually
 from tests.going_back import real
+from tests.support.mistakes import MistakesFile
 from tests.support.orphans import mark_session
 from tests.support.ports import free_ports
 from tests.system.help import PATIENCE_SECONDS, assert_gone, family, leaves_nothing
@@ -284,4 +285,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with MistakesFile():
+        main()

@@ -163,3 +163,10 @@ def test_a_memory_file_closes_at_exec() -> None:
     os.close(fd)
     with pytest.raises(OSError, match="Invalid argument"):
         linux.create_memory_file("x" * 250)
+
+
+def test_an_orphan_counts_as_a_child_of_its_owner(monkeypatch):
+    monkeypatch.setattr(linux, "_process_table", lambda: {10: [11, 12, 13], 11: [14]})
+    monkeypatch.setattr(linux, "orphans_by_owner", lambda *_: {11: [12], 0: [13]})
+
+    assert linux.process_table(10, known={11}) == {10: [11, 12, 13], 11: [14, 12]}
