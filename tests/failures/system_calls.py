@@ -20,7 +20,7 @@ ERRORS = {
     "stat lstat newfstatat statx readlink readlinkat getdents64 access faccessat": ("EIO",),
     "mkdir mkdirat bind link linkat symlink symlinkat rename renameat renameat2": ("ENOSPC",),
     "unlink unlinkat rmdir chmod fchmod fchmodat": ("EROFS",),
-    "fsync fdatasync": ("EIO",),
+    "fsync fdatasync syncfs getxattr": ("EIO",),
     "flock": ("ENOLCK",),
     "socket socketpair pipe2 accept4 memfd_create pidfd_open": ("ENFILE",),
     "sendto sendmsg connect": ("ENOBUFS",),
