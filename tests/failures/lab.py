@@ -330,7 +330,7 @@ class Lab:
                 what="the end of all updates",
             )
         if self.failed:  # a failed restart may leave its child stopped, and says so
-            self.command("start", *VICTIMS)
+            self.command("restart", "timed", "notify")
         after = self.wait_until_all_run(dead)
         for name in (*bystanders, "zygote"):
             assert after[name] == self.before[name], f"{name} was restarted"

@@ -68,6 +68,15 @@ def _rules_apply() -> bool:
     return hasattr(os, "O_PATH") and effective_user() == ROOT
 
 
+def _status(fd: int) -> os.stat_result:
+    """Returns the status of a file that was just opened. If a bad disk refuses, it closes it."""
+    try:
+        return os.fstat(fd)
+    except OSError:
+        os.close(fd)
+        raise
+
+
 def open_folder(path: str, also: int = ROOT) -> int:
     """Opens a folder for `dir_fd` (O_PATH). Raises OSError.
 
@@ -106,8 +115,9 @@ def open_file(path: str, flags: int, mode: int = 0o666, *, also: int = ROOT) -> 
         return os.open(path, flags, mode)
     found = _resolve(path, also, file=True)
     try:
+        above = os.fstat(found.folder)
         fd = os.open(found.name, flags | found.flags, mode, dir_fd=found.folder)
-        status, above = os.fstat(fd), os.fstat(found.folder)
+        status = _status(fd)
     except OSError as error:
         error.filename = path
         raise
@@ -130,7 +140,7 @@ def regular(fd: int, path: str) -> int:
 
     Closes all others and raises UnsafePath: pipes and devices could block, or never end.
     """
-    if not stat.S_ISREG(os.fstat(fd).st_mode):
+    if not stat.S_ISREG(_status(fd).st_mode):
         os.close(fd)
         raise UnsafePath(errno.EPERM, "it is not a regular file", path)
     return fd
@@ -197,7 +207,7 @@ def _resolve(path: str, also: int, *, file: bool = False) -> _Found:
     """
     todo = _parts(path if os.path.isabs(path) else os.path.join(os.getcwd(), path))
     fd = os.open(os.sep, _FOLDER)
-    way = [_Folder(fd, os.sep, os.fstat(fd))]
+    way = [_Folder(fd, os.sep, _status(fd))]
     user, link, links = ROOT, "", 0  # the user whose link was followed, and this link
     try:
         while todo:
@@ -221,7 +231,7 @@ def _resolve(path: str, also: int, *, file: bool = False) -> _Found:
                 if todo:
                     _check_target(above, user, link, also)
                 return _Found(os.dup(above.fd), name)  # for a new file
-            status = os.fstat(fd)
+            status = _status(fd)
             if stat.S_ISLNK(status.st_mode):
                 try:
                     target = os.readlink("", dir_fd=fd)
@@ -234,7 +244,7 @@ def _resolve(path: str, also: int, *, file: bool = False) -> _Found:
                 if status.st_uid == user == ROOT and status.st_dev == os.stat("/proc").st_dev:
                     # It may lead to what a process has open, such as a pipe, and not to a path.
                     fd = os.open(name, os.O_PATH | os.O_CLOEXEC, dir_fd=above.fd)
-                    status = os.fstat(fd)
+                    status = _status(fd)
                     if is_last and not stat.S_ISDIR(status.st_mode):
                         os.close(fd)
                         return _Found(os.dup(above.fd), name, flags=0)

@@ -338,7 +338,7 @@ def test_a_client_that_does_not_read_loses_its_connection(node: otp.Node) -> Non
         frame = envelope(CALL, frm=raw.pid, body=encode(w.Echo(bytes(16_000))))
         # No fixed number of calls is enough: while the server lags, they get only short refusals.
         with pytest.raises(ConnectionError):
-            eventually(lambda: any(raw.send(frame) for _ in range(100)))
+            eventually(lambda: any(raw.send(frame) for _ in range(100)), within=PATIENCE_SECONDS)
 
 
 @pytest.mark.long
