@@ -6,9 +6,9 @@ import random
 import time
 from collections.abc import Callable
 
-from otp.core.containment import Contained, contained
+from otp.core.containment import contained
 from otp.core.frames import Failure
-from otp.core.reactor import Reactor
+from otp.core.reactor import Reactor, Timer
 from otp.core.reports import Report, RunSkipped
 from otp.core.requests import RestartChild
 from otp.core.tree import WireChild
@@ -89,10 +89,13 @@ class Schedules:
         self._report = report
         self._last_runs = last_runs
         self._checked = _minute()
+        self._timer: Timer | None = None
 
     def start(self) -> None:
-        """Waits for the next full minute, and goes on until the node exits."""
-        self._reactor.after(60 - time.time() % 60, Contained(self._check, lambda _: self.start()))
+        """Waits for the next full minute, and goes on until the node exits. Any call resets it."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._reactor.after(60 - time.time() % 60, self._check)
 
     def _check(self) -> None:
         before = self._checked
@@ -146,7 +149,7 @@ class Schedules:
 
     def _after_delay(self, child: WireChild, action: Callable[[], None]) -> None:
         if child.random_delay:
-            self._reactor.after(child.random_delay * random.random(), Contained(action))
+            self._reactor.after(child.random_delay * random.random(), action)
         else:
             action()
 

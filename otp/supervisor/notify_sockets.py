@@ -11,9 +11,6 @@ from contextlib import suppress
 from otp.core.reactor import Reactor
 from otp.core.system.notify import NotifySocket, abstract_address, public_address
 
-IDLE_MAX = 128
-"""How many sockets wait for a next process. Children can be added under ever new names."""
-
 
 class NotifySockets:
     """A socket stays with one child, so that no stray message can make another one ready."""
@@ -22,14 +19,15 @@ class NotifySockets:
         self._reactor = reactor
         self._run_dir = run_dir
         self._used: dict[int, tuple[str, NotifySocket]] = {}  # with the address, by serial
-        self._idle: dict[str, NotifySocket] = {}  # by the address of the child
+        self.idle: dict[str, NotifySocket] = {}
+        """By the address of the child, for as long as it is going to run: see `upcoming`."""
 
     def take(self, serial: int, address: str, *, public: bool) -> NotifySocket:
         """Returns the socket for a new process. Raises OSError."""
-        sock = self._idle.get(address)
+        sock = self.idle.get(address)
         # A cleaner may have removed its file. And after a stall, a file may be possible again.
         if sock is not None and sock.is_public == public and os.path.exists(sock.path):
-            del self._idle[address]
+            del self.idle[address]
         else:
             sock = self._bind(serial, public)
         self._used[serial] = address, sock
@@ -49,23 +47,21 @@ class NotifySockets:
         """The process and its orphans are gone, so none of them can send any more."""
         if serial in self._used:
             address, sock = self._used.pop(serial)
-            self._close(address)
-            self._idle[address] = sock
-            if len(self._idle) > IDLE_MAX:
-                self._close(next(iter(self._idle)))
+            self.close_idle(address)
+            self.idle[address] = sock
 
     def discard(self, serial: int) -> None:
         """Closes the socket of a process, instead of keeping it."""
         if serial in self._used:
             self._used.pop(serial)[1].close()
 
-    def _close(self, address: str) -> None:
-        if address in self._idle:
-            self._idle.pop(address).close()
+    def close_idle(self, address: str) -> None:
+        if address in self.idle:
+            self.idle.pop(address).close()
 
     def close(self) -> None:
         """Closes all sockets, and removes their files."""
         for serial in [*self._used]:
             self.discard(serial)
-        for address in [*self._idle]:
-            self._close(address)
+        for address in [*self.idle]:
+            self.close_idle(address)

@@ -1,7 +1,8 @@
 """Writes log files in a thread, so that the logger reads on while a disk stalls.
 
 The logger waits a moment for each round's writes. So on a healthy disk, a line is in its file
-before anybody hears of it, and a crash of the logger finds the buffer empty.
+before anybody hears of it, and a crash of the logger finds the buffer empty. A disk that is merely
+slow still slows the programs: they would fill the buffer with more than a stop can write.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Callable
 from otp.core import phrases
 from otp.core.frames import Control, DiskStalled, LinesDropped, LoggerProblem
 from otp.core.reactor import Descriptor, Reactor, Timer
-from otp.core.system.folder_writes import STALL_SECONDS, STALLED
+from otp.core.system.folder_writes import PATIENCE_SECONDS, STALL_SECONDS, STALLED
 from otp.core.system.kill_switch import is_readable
 
 BUFFER_BYTES = 32 * 1024 * 1024
@@ -22,8 +23,6 @@ BUFFER_BYTES_MAX = 2 * BUFFER_BYTES
 """Reports, and the last lines of programs, cannot wait. Beyond this, the logger itself does."""
 TASK_BYTES = 512
 """What each task counts as, apart from its lines."""
-PATIENCE_SECONDS = 0.1
-"""How long the logger waits for the writes of one round, before it reads on."""
 
 Task = Callable[[], object]
 
@@ -59,6 +58,7 @@ class LogWriter:
         self._queued_bytes = 0
         self._dropped = 0
         self._dropped_in = ""
+        self._told_at = 0.0
         self._is_stalled = False
         self._timer: Timer | None = None  # until the next batch, or until this one is late
 
@@ -118,6 +118,8 @@ class LogWriter:
     def _drop(self, lines: bytes) -> None:
         if not self._dropped:
             self._dropped_in = self._folder_of(self._path)
+        if not self._dropped or self._reactor.now() > self._told_at + STALL_SECONDS:
+            self._told_at = self._reactor.now()  # the node forgets it after a while
             self._send(LinesDropped(self._dropped_in, STALLED))
         self._dropped += lines.count(b"\n")
 

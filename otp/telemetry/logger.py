@@ -229,7 +229,7 @@ class Logger:
             for pipe in pipes:
                 self._read_rest(pipe)
         if not self._writer.finish(DISK_EXIT_SECONDS_MAX):
-            self._stderr.write(b"otp: the last log lines are lost: the disk has stalled\n")
+            self._stderr.write(b"otp: the last log lines are lost: the disk is too slow\n")
         self._node.flush()
         if self._daemon is not None:
             self._daemon.finish(EXIT_SECONDS_MAX)

@@ -11,8 +11,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from otp.core.containment import OUT_OF_RESOURCES
+
 PATIENCE_SECONDS = 1.0
-"""How long the event loop waits for a small write, once for each stall."""
+"""How long an event loop waits for a small write, once for each stall."""
 STALL_SECONDS = 5.0
 """A write that takes longer draws a warning."""
 FAILED_SECONDS = 300.0
@@ -21,6 +23,7 @@ STALLED = "the disk has stalled"
 
 _running: dict[object, tuple[str, float]] = {}  # the folder and the start of each write
 _failed: dict[str, tuple[str, float]] = {}  # the cause and the time, by folder
+_is_stuck: dict[str, Callable[[], bool]] = {}  # whether the last patient write still runs
 
 
 @contextmanager
@@ -32,8 +35,9 @@ def watched(folder: str) -> Iterator[None]:
         yield
         forget_failure(folder)
     except OSError as error:
-        if error.strerror:  # otherwise Python has refused it, such as a socket's long path
-            _failed[folder] = error.strerror, time.monotonic()
+        # The disk is not to blame for a cleaner, or for a socket's long path, which Python refuses.
+        if error.errno not in (errno.ENOENT, None, *OUT_OF_RESOURCES):
+            _failed[folder] = str(error.strerror), time.monotonic()
         raise
     finally:
         del _running[key]
@@ -43,21 +47,19 @@ def forget_failure(folder: str) -> None:
     _failed.pop(folder, None)
 
 
-def _stalled(seconds: float) -> list[str]:
-    return [folder for folder, at in [*_running.values()] if time.monotonic() - at >= seconds]
-
-
 def problems() -> dict[str, str]:
     """Returns why writes do not succeed, by folder."""
-    recent = time.monotonic() - FAILED_SECONDS
-    failed = {folder: cause for folder, (cause, at) in [*_failed.items()] if at > recent}
-    return failed | dict.fromkeys(_stalled(STALL_SECONDS), STALLED)
+    now = time.monotonic()
+    failed = {folder: why for folder, (why, at) in [*_failed.items()] if now - at < FAILED_SECONDS}
+    stalled = {folder: STALLED for folder, at in [*_running.values()] if now - at >= STALL_SECONDS}
+    return failed | stalled
 
 
-def patiently(folder: str, write: Callable[[], object]) -> None:
+def patiently(folder: str, write: Callable[[], object], *, insists: bool = False) -> None:
     """Does a small write for the event loop. On a healthy disk, it is done when this returns.
 
-    Raises OSError, also if the disk has stalled. The write may then still take place.
+    Raises OSError, also if the disk has stalled. The write may then still take place. Behind a
+    stalled one, it begins only if the caller `insists`, since each needs a thread.
     """
     import threading  # workers need none of it
 
@@ -72,11 +74,13 @@ def patiently(folder: str, write: Callable[[], object]) -> None:
         except Exception as error:
             outcome = error
 
-    if folder not in _stalled(PATIENCE_SECONDS):
+    is_stuck = _is_stuck.get(folder, bool)()
+    if insists or not is_stuck:
         thread = threading.Thread(target=run, daemon=True)
         try:
             thread.start()
-            thread.join(PATIENCE_SECONDS)
+            _is_stuck[folder] = thread.is_alive
+            thread.join(0 if is_stuck else PATIENCE_SECONDS)
         except RuntimeError:  # the limit of tasks
             run()
     if outcome is not None:

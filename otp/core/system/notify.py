@@ -13,6 +13,7 @@ from collections.abc import Callable
 from otp.core.reactor import Reactor
 from otp.core.system.folder_writes import patiently
 from otp.core.system.safe_paths import remove_file
+from otp.core.transport import require_intact
 
 VARIABLE = "NOTIFY_SOCKET"
 """The environment variable with the address of the socket."""
@@ -123,7 +124,8 @@ class NotifySocket:
         try:
             space = socket.CMSG_SPACE(_CREDENTIALS.size)
             text, ancillary, _, _ = self._socket.recvmsg(TEXT_BYTES_MAX, space)
-        except OSError:  # no message, or no memory for it yet
+        except OSError as error:
+            require_intact(error)
             return
         for level, kind, data in ancillary:
             if (level, kind) != (socket.SOL_SOCKET, socket.SCM_CREDENTIALS):

@@ -65,7 +65,7 @@ class SeenData:
         # With `protect`, the child notices a missing volume by itself.
         is_protected = isinstance(spec, WireSupervisor) and spec.durable and spec.durable.protect
         if is_protected:
-            forget_failure(state_folder(os.environ))  # such a node needs no state folder
+            forget_failure(state_folder(os.environ).rstrip("/"))  # it needs no state folder
         elif error is not None:
             self._report_problem(
                 f"the node cannot remember that {child} has data ({error}), so it may not notice "

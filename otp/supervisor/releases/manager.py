@@ -106,6 +106,7 @@ class ReleaseManager:
         self._servers: dict[Release, ForkServer] = {}
         self._overrides: dict[int, Release] = {}  # by the identity of a spec
         self._holds = 0
+        self._discarding = threading.Lock()
         self._rereads = code.rereads
         self.has_deployed = False
         """Whether an update has tried to load code."""
@@ -233,7 +234,7 @@ class ReleaseManager:
     def _store(self, write: Callable[[T], None], argument: T) -> None:
         """Changes the saved sources. A bad disk draws a warning, but prevents no start."""
         with contextlib.suppress(OSError):
-            patiently(self._config.run_dir, lambda: write(argument))
+            patiently(self._config.run_dir, lambda: write(argument), insists=True)
 
     def zygote_exited(self) -> None:
         """The fork servers were killed with the zygote. The next starts bring them back."""
@@ -270,7 +271,8 @@ class ReleaseManager:
         reusable = {"none": [], "newest": active[:1], "any": active}[reuse]
 
         def work() -> _Saved:
-            code = save.save(project, self._config.run_dir, folder)
+            with self._discarding:  # on a slow disk, it could remove the same sources afterwards
+                code = save.save(project, self._config.run_dir, folder)
             now = inputs.record(code)
             exempt = self._exempt(code, tree or self._config.root)
             for old in active:
@@ -481,12 +483,16 @@ class ReleaseManager:
         for release in self._servers.keys() - used:
             self._servers.pop(release).stop()
         unused = self.table.forget_others(used)
-        for code in unused:
-            self._store(store.discard, code)
         if unused:
+            self._store(self._discard, unused)
             # Replaced processes are old objects in reference cycles. A node allocates so little
             # that Python would leave them for a hundred deploys or more.
             gc.collect()
+
+    def _discard(self, unused: Iterable[Code]) -> None:
+        with self._discarding:
+            for code in unused:
+                store.discard(code)
 
 
 def _difference(release: Release, now: Inputs, exempt: frozenset[bytes]) -> Difference:

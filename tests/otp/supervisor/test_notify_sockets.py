@@ -1,14 +1,18 @@
 import os
+import sys
 from contextlib import closing
 from unittest.mock import Mock
 
+import psutil
 import pytest
 
+import otp
 from otp.core.reactor import Reactor
 from otp.core.system import folder_writes, notify
 from otp.core.system.notify import notify_ready
-from otp.supervisor import notify_sockets
 from otp.supervisor.notify_sockets import NotifySockets
+from tests.failures.lab import NOTIFY
+from tests.system.help import PATIENCE_SECONDS, row
 
 
 @pytest.fixture
@@ -58,25 +62,39 @@ def test_a_socket_whose_file_was_removed_is_replaced(sockets):
     sockets.release(1)
 
     assert os.path.exists(sockets.take(2, "web", public=False).path)
+    sockets.release(2)
+    assert folder_writes.problems() == {}
 
 
 def test_the_address_is_abstract_only_while_the_folder_fails(sockets, run_dir):
-    run_dir.rmdir()
+    (run_dir / "notify-1").mkdir()
     fallback = sockets.take(1, "web", public=False)
     assert fallback.path.startswith("@")
     assert fallback.is_public
     assert [*folder_writes.problems()] == [str(run_dir)]
     sockets.release(1)
 
-    run_dir.mkdir()
+    (run_dir / "notify-1").rmdir()
     assert sockets.take(2, "web", public=False).path == f"{run_dir}/notify-2"
     assert folder_writes.problems() == {}
 
 
-def test_few_sockets_wait_for_children_that_never_return(sockets, run_dir, monkeypatch):
-    monkeypatch.setattr(notify_sockets, "IDLE_MAX", 2)
-    for serial in range(5):
-        sockets.take(serial, f"session-{serial}", public=False)
-        sockets.release(serial)
+@pytest.mark.long
+def test_the_socket_outlasts_all_kinds_of_restart(otp_start):
+    command = [sys.executable, "-S", "-c", NOTIFY]
+    backoff = otp.Backoff(initial=0.05)
+    inner = otp.Supervisor("inner", [otp.ChildSpec("web", command=command, ready="notify")])
+    first = otp.ChildSpec("first", command=["sleep", "infinity"], backoff=backoff)
+    tree = otp.Supervisor("root", [first, inner], strategy="one_for_all", max_restarts=10)
+    node = otp_start(tree)
 
-    assert sorted(os.listdir(run_dir)) == ["notify-3", "notify-4"]
+    def address():
+        return psutil.Process(row(node, "root/inner/web").pid).environ()["NOTIFY_SOCKET"]
+
+    before = address()
+    for victim in ("inner/web", "first"):
+        with node.expect(otp.ChildStarted, "root/inner/web", timeout=PATIENCE_SECONDS):
+            node.kill(victim)
+        assert address() == before
+    node.restart("inner/web")
+    assert address() == before

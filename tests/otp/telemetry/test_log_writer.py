@@ -95,7 +95,8 @@ def test_beyond_the_buffer_programs_wait_or_lines_are_counted(disk, monkeypatch,
         LinesDropped("/logs", ""),
         LoggerProblem("log files are being written again; 3 lines were dropped (/logs)"),
     ]
-    assert [one for one in disk.sent if not isinstance(one, DiskStalled)] == counted * drops
+    others = dict.fromkeys(one for one in disk.sent if not isinstance(one, DiskStalled))
+    assert [*others] == counted * drops
 
 
 def test_an_exception_in_a_task_ends_the_logger_after_the_news_before_it(disk):

@@ -70,6 +70,7 @@ class FakeSpawner:
 
     run_dir = ""
     sockets = SimpleNamespace(users=())
+    notify_sockets = SimpleNamespace(idle=())
 
     def __init__(self, reactor, listener):
         self.listener = listener

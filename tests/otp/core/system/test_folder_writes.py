@@ -1,3 +1,4 @@
+import contextlib
 import errno
 import threading
 from unittest.mock import Mock
@@ -12,6 +13,8 @@ from otp.testing import eventually
 @pytest.fixture(autouse=True)
 def _no_earlier_failure(monkeypatch):
     monkeypatch.setattr(folder_writes, "_failed", {})
+    monkeypatch.setattr(folder_writes, "_is_stuck", {})
+    monkeypatch.setattr(folder_writes, "PATIENCE_SECONDS", 30)
 
 
 def test_a_failure_is_named_until_a_write_succeeds_or_it_is_old(monkeypatch):
@@ -46,7 +49,10 @@ def test_a_stall_costs_one_wait_and_one_thread(monkeypatch):
     eventually(lambda: problems() == {"/a": STALLED})
     with pytest.raises(TimeoutError):
         patiently("/a", later)
+    with contextlib.suppress(TimeoutError):
+        patiently("/a", insisted := Mock(), insists=True)
 
     thawed.set()
     eventually(lambda: not problems())
+    eventually(lambda: insisted.called)
     later.assert_not_called()
