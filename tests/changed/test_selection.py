@@ -1,5 +1,7 @@
 """Which functions and test files a change affects."""
 
+from unittest import mock
+
 import pytest
 
 from tests.changed.selection import affected, mirror
@@ -103,3 +105,15 @@ def test_another_file_affects_its_users(path, functions, tests):
 def test_the_mirror_is_the_nearest_folder_with_tests():
     assert mirror("otp/core/system/linux.py", TESTS) == {"tests/otp/core/test_limits.py"}
     assert mirror("ballot/client.py", TESTS) == set()
+
+
+def test_the_search_ends_once_every_test_is_affected():
+    """Going on would compare each test file with every module, which takes minutes."""
+    tests = {f"tests/test_{number}.py" for number in range(50)}
+    texts = dict.fromkeys(tests, "")
+
+    with mock.patch("tests.changed.selection.imports", return_value=False) as imports:
+        found = affected({("tests/conftest.py", "")}, {}, texts, tests)
+
+    assert {path for path, _ in found} >= tests
+    assert imports.call_count == len(texts)
