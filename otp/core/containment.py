@@ -120,19 +120,25 @@ class Contained(msgspec.Struct, frozen=True):
     recover: Recover = skip
 
     def __call__(self, *args: Any, **options: Any) -> Any:
-        with contained(self.recover):
+        try:  # unlike `with`, this costs nothing
             return self.function(*args, **options)
+        except Exception:
+            with contained(self.recover):
+                raise
 
 
-class _Calls(msgspec.Struct, frozen=True):
-    _feature: Any
-    _recover: Recover
+class _Calls:
+    def __init__(self, feature: object, recover: Recover) -> None:
+        self._feature = feature
+        self._recover = recover
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._feature, name)
-        return Contained(value, self._recover) if callable(value) else value
+        if callable(value):  # it is kept, since each restart passes several of them
+            value = vars(self)[name] = Contained(value, self._recover)
+        return value
 
 
 def contained_calls(feature: T, recover: Recover = skip) -> T:
-    """Returns a read-only view of an object, in which each method is `Contained`."""
+    """Returns a view of an object, in which each method is `Contained`. Assign nothing to it."""
     return cast(T, _Calls(feature, recover))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from msgspec.structs import replace
 
 from otp.core.cluster import ClusterView
-from otp.core.containment import contained
+from otp.core.containment import contained, critical
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor
 from otp.core.reports import Report, RunSkipped
@@ -108,7 +108,11 @@ class Parts:
             from otp.supervisor.releases.generated_sources import GeneratedSources
 
             supervisors.generated = GeneratedSources(
-                releases, reactor, spawner, tree=config.root, resume=supervisors.start_late
+                releases,
+                reactor,
+                spawner,
+                tree=config.root,
+                resume=critical(supervisors.start_late),
             )
         self.jobs = supervisors.runs = JobHistory(
             supervisors,

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from otp.core.containment import Mistake, converted
+from otp.core.containment import Mistake, converted, critical
 from otp.core.messages import Reason
 from otp.core.reports import NodeFault
 from otp.core.requests import StartDynamic
@@ -139,7 +139,7 @@ class Launcher:
         process, mailbox = self._spawner.spawn(spec, address, owner, fork_server=server)
         process.path = f"{self._root_id}/{address}"
         if process.control is not None:
-            self._observer.process_spawned(process, None)
+            critical(self._observer.process_spawned)(process, None)  # an update calls this
         return process, mailbox
 
     def unsupervised_exited(self, process: ChildProcess, reason: Reason) -> None:

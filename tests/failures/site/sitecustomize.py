@@ -48,9 +48,14 @@ def install(folder):
     def place_of(frame):
         return f"{frame.f_globals['__name__']}:{frame.f_code.co_qualname}"
 
+    def contained_call(self, *args, **options):
+        """Has the same effect as the original, whose `try` offers no hook."""
+        with containment.contained(self.recover):
+            return self.function(*args, **options)
+
     def enter(boundary):
         frame = sys._getframe(1)
-        if frame.f_code is containment.Contained.__call__.__code__:
+        if frame.f_code is contained_call.__code__:
             name = name_of(frame.f_locals["self"].function)
         elif frame.f_globals is vars(containment):
             return  # the recovery from another exception
@@ -95,6 +100,7 @@ def install(folder):
         return original(call)
 
     containment.critical = critical
+    containment.Contained.__call__ = contained_call
     for kind in (containment.contained, containment.converted):
         kind.__enter__ = enter
         kind.__exit__ = untracing(kind.__exit__)
