@@ -23,12 +23,24 @@ EVENTS_MAX = 1023
 """The most events in one round: the default of `epoll.poll`."""
 SWEEP_SLACK = 64
 """Cancelled timers are removed when the heap has doubled, and grown by this many more."""
+NO_MEMORY_PAUSE_SECONDS = 0.005
+"""The pause after a read or write for which the kernel had no memory."""
 WATCH_RETRY_SECONDS = 0.1
 """The pause before epoll is asked again to watch a source for which it had no room."""
 if hasattr(select, "epoll"):  # other systems import this module, but run no loop
     _CLOSED = select.EPOLLHUP | select.EPOLLERR
     _READ = select.EPOLLIN | select.EPOLLRDHUP | _CLOSED
     _WRITE = select.EPOLLOUT | _CLOSED
+
+
+def require_intact(error: OSError) -> None:
+    """Raises EOFError, unless a read or write only has to wait for others, or for memory."""
+    if error.errno in (errno.ENOMEM, errno.ENOBUFS):
+        time.sleep(NO_MEMORY_PAUSE_SECONDS)  # the socket stays ready, so its loop would spin
+    elif not (
+        isinstance(error, BlockingIOError) or error.errno in (errno.ETOOMANYREFS, errno.EMFILE)
+    ):
+        raise EOFError(str(error)) from error
 
 
 class HasFileno(Protocol):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import cast
 
 from otp.core.messages import Reason
 from otp.core.paths import is_in_any
@@ -204,9 +205,8 @@ class Restarter:
         yield from self._watch(path, process, options.stable_for or 0.0, lambda: False)
         ready = process.spec.health and process.spec.health.ready
         if ready and ready.how in ("tcp", "http", "exec"):
-            assert isinstance(process.health, HealthMonitor)
             results: list[str] = []
-            probe = PollingProbe(process.health, ready, results.append)
+            probe = PollingProbe(cast(HealthMonitor, process.health), ready, results.append)
             probe.start()
             seconds = ready.timeout or READY_SECONDS_MAX
             try:

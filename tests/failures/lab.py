@@ -116,6 +116,12 @@ def _children():
             "memory_max": "1G",
             "liveness": {"call": "version", **often},
         },
+        {
+            "id": "reloads",
+            "command": ["sh", "-c", "trap '' HUP; touch trapped; exec sleep infinity"],
+            "ready": {"exec": ["test", "-e", "trapped"]},
+            "reload_signal": "SIGHUP",
+        },
         {"id": "echo", "start": "app:Echo"},
         {"id": "function", "start": "app:loop"},
         {"id": "pool", "start": "app:Plain", "pool": {"size": 1}},
@@ -291,6 +297,7 @@ class Lab:
             Handle(node, otp.Via("accounts", "a")).deposit()
         with self._step("restart"):
             self._update(requests.Update(uuid.uuid4().hex, restart=(("timed",), ("notify",))))
+            self._update(requests.Update(uuid.uuid4().hex, restart=(("reloads",),), rolling=True))
         with self._step("reload"), self.connect() as node:
             self._children.append({"id": f"added{self._version}", "command": ["sleep", "9999"]})
             self._write_tree()

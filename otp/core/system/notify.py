@@ -10,10 +10,9 @@ import socket
 import struct
 from collections.abc import Callable
 
-from otp.core.reactor import Reactor
+from otp.core.reactor import Reactor, require_intact
 from otp.core.system.folder_writes import patiently
 from otp.core.system.safe_paths import remove_file
-from otp.core.transport import require_intact
 
 VARIABLE = "NOTIFY_SOCKET"
 """The environment variable with the address of the socket."""

@@ -7,7 +7,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.core import transport
 from otp.core.contained_reactor import contained_callbacks
 from otp.core.containment import Contained, Fatal, contained, contained_calls, converted, critical
 from otp.core.reactor import Reactor
@@ -113,7 +112,7 @@ def test_a_source_is_watched_as_soon_as_epoll_has_room(reactor, pair, number):
 
 @pytest.mark.parametrize("number", [errno.ENOMEM, errno.ENOBUFS])
 def test_a_connection_outlasts_a_lack_of_memory(pair, number, monkeypatch):
-    monkeypatch.setattr(transport.time, "sleep", pause := Mock())
+    monkeypatch.setattr("otp.core.reactor.time.sleep", pause := Mock())
     sender, receiver = map(FrameSocket, pair)
     failing = Mock(side_effect=OSError(number, "no memory"))
     sender.sock = receiver.sock = Mock(send=failing, recv=failing)
