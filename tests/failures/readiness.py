@@ -75,12 +75,17 @@ def _overloaded(seconds):
         yield
 
 
+def _wait_until_all_run(node):
+    eventually(lambda: all(row.state == "running" for row in node.processes()), within=HEAL_SECONDS)
+
+
 def run(seed, seconds):
     """Returns how many processes have started."""
     with tempfile.TemporaryDirectory() as folder, MistakesFile(), leaves_nothing():
         calm = Path(folder, "calm")
         calm.touch()
         with otp.start(_tree(folder, seed), logs=otp.LogOptions(output="none"), log="none") as node:
+            _wait_until_all_run(node)
             before = {row.path: row.pid for row in node.processes()}
             descriptors = max(open_files(node.pid) for _ in range(100))
             programs = [path for path in before if path.startswith("root/")][1:]
@@ -88,14 +93,15 @@ def run(seed, seconds):
             calm.unlink()
             with _overloaded(seconds):
                 for path in programs:
-                    node.kill(path.removeprefix("root/"))
+                    with contextlib.suppress(otp.NoProcess):  # it was slow, and has missed the calm
+                        node.kill(path.removeprefix("root/"))
                 time.sleep(seconds)  # noqa: TID251 - the length of the fault
             calm.touch()
 
+            _wait_until_all_run(node)
             eventually(
-                lambda: all(row.state == "running" for row in node.processes()),
+                lambda: not {*map(before.get, programs)} & {row.pid for row in node.processes()},
                 within=HEAL_SECONDS,
-                what="the start of all children",
             )
             after = {row.path: row.pid for row in node.processes()}
             assert [path for path in before if before[path] != after[path]] == programs
