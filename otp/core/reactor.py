@@ -23,6 +23,8 @@ EVENTS_MAX = 1023
 """The most events in one round: the default of `epoll.poll`."""
 SWEEP_SLACK = 64
 """Cancelled timers are removed when the heap has doubled, and grown by this many more."""
+_PASSING = (errno.ENOMEM, errno.ENOBUFS, errno.ENOSYS)
+"""The kernel lacks memory. The last is left by a tracer that lets go in mid-call."""
 NO_MEMORY_PAUSE_SECONDS = 0.005
 """The pause after a read or write for which the kernel had no memory."""
 WATCH_RETRY_SECONDS = 0.1
@@ -35,7 +37,7 @@ if hasattr(select, "epoll"):  # other systems import this module, but run no loo
 
 def require_intact(error: OSError) -> None:
     """Raises EOFError, unless a read or write only has to wait for others, or for memory."""
-    if error.errno in (errno.ENOMEM, errno.ENOBUFS):
+    if error.errno in _PASSING:
         time.sleep(NO_MEMORY_PAUSE_SECONDS)  # the socket stays ready, so its loop would spin
     elif not (
         isinstance(error, BlockingIOError) or error.errno in (errno.ETOOMANYREFS, errno.EMFILE)
@@ -121,7 +123,7 @@ class Reactor:
         try:
             change(fd, *events)
         except OSError as error:
-            if error.errno not in (errno.ENOMEM, errno.ENOSPC):
+            if error.errno not in (*_PASSING, errno.ENOSPC):
                 raise
             self._unwatched.add(fd)
             self.after(WATCH_RETRY_SECONDS, lambda: self._watch_again(fd))

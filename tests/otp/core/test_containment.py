@@ -91,7 +91,7 @@ def test_equal_callbacks_run_once_in_a_round(reactor):
     callback.assert_called_once()
 
 
-@pytest.mark.parametrize("number", [errno.ENOMEM, errno.ENOSPC])
+@pytest.mark.parametrize("number", [errno.ENOMEM, errno.ENOSPC, errno.ENOSYS])
 def test_a_source_is_watched_as_soon_as_epoll_has_room(reactor, pair, number):
     epoll = reactor._epoll
     reactor._epoll = Mock(wraps=epoll)
