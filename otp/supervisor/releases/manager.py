@@ -392,7 +392,7 @@ class ReleaseManager:
 
     def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
         """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""
-        result: T | str | Exception = ""
+        result: T | str | Exception = "the node could not read the sources; see its output"
 
         def run() -> None:
             nonlocal result
