@@ -82,9 +82,9 @@ OTP: Final[Tables] = {
         "OTP_PID": "For a [`stop_command`](fields.md#stop-a-program-with-a-command): the pid of "
         "the program to stop.",
         "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
-        "messages such as `READY=1`, as under systemd. A restart keeps the address. If the node "
-        "cannot create its file, or the disk takes more than a second, it is an abstract address, "
-        "which begins with `@`.",
+        "messages such as `READY=1`, as under systemd. A restart usually keeps the address. "
+        "If the node cannot create its file, or the disk takes more than a second, it is an "
+        "abstract address, which begins with `@`.",
         "LISTEN_FDS LISTEN_PID": "For programs with a `socket` and no `{socket}` in their "
         "`command`: `1` and the program's pid, as in systemd's socket activation. The socket is "
         "file descriptor 3.",

@@ -22,7 +22,7 @@ BUFFER_BYTES = 32 * 1024 * 1024
 BUFFER_BYTES_MAX = 2 * BUFFER_BYTES
 """Reports, and the last lines of programs, cannot wait. Beyond this, the logger itself does."""
 TASK_BYTES = 512
-"""What each task counts as, apart from its lines."""
+"""The bytes that a task adds to the buffer, apart from its lines."""
 
 Task = Callable[[], object]
 

@@ -29,7 +29,7 @@ def affected(changed: set[Key], parts: dict, texts: dict[str, str], tests: set[s
     """Returns the affected parts and files. `texts` has all modules, `parts` the product's."""
     todo = [(path, name) for path, name in changed if name or path not in parts]
     found, seen = set(), set(todo)
-    while todo and not seen.issuperset((test, "") for test in tests):  # then nothing can be added
+    while todo and not seen.issuperset((test, "") for test in tests):  # stop once all are selected
         path, name = todo.pop()
         file, users = PurePosixPath(path), set()
         if AFFECTS_ALL.fullmatch(path) or file.name == "conftest.py":
