@@ -139,6 +139,8 @@ def test_an_unfinished_line_is_shown_and_still_arrives_whole(
         assert main(["logs", "--run-dir", node.run_dir, *words]) == 0
         return capsys.readouterr()
 
+    # The command knows a child once the logger has written the report of its start.
+    eventually(lambda: "(started, pid" in logs().out, within=SECONDS_MAX)
     begun = "web | listening... [unfinished]\n"
     eventually(lambda: begun in "".join(logs("web")), within=SECONDS_MAX)
     assert "listening" not in logs().out
