@@ -8,6 +8,7 @@ If a file changes during the scan, the scan starts again.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import time
@@ -108,7 +109,8 @@ def save_first(project: Project, run_dir: str) -> Code:
         try:
             inputs.write_first(code)
         except OSError as error:
-            store.discard(code)
+            with contextlib.suppress(OSError):
+                store.discard(code)
             raise _cannot_save(error, run_dir) from None
         return replace(code, rereads=not project.link)
     except CodeError as error:

@@ -98,11 +98,11 @@ class Archive:
 
 
 def discard(code: Code) -> None:
-    """Removes a release, and all bytecode that no other release can use."""
+    """Removes a release, and all bytecode that no other release can use. Raises OSError."""
     if not code.file:
         return
     directory, own_name = os.path.split(code.file)
-    with contextlib.suppress(OSError), _own_folder(directory) as folder:
+    with contextlib.suppress(FileNotFoundError), _own_folder(directory) as folder:
         os.unlink(own_name, dir_fd=folder)
         with contextlib.suppress(FileNotFoundError):
             os.unlink(own_name + _DEPLOYED, dir_fd=folder)

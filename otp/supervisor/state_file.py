@@ -123,11 +123,11 @@ class StateFile:
         self._known = _entries(shared) | latest
         return _like(shared, {**self._known})
 
-    def save(self, content: T, then: Saved) -> None:
+    def save(self, content: T, then: Saved, warns: bool = True) -> None:
         """Replaces the content through the writer, or at once if there is none."""
         if self._writer is not None:
             snapshot = content.copy()
-            self._writer.submit(self.path, lambda: self.write(snapshot), then)
+            self._writer.submit(self.path, lambda: self.write(snapshot), then, warns)
             return
         try:
             self.write(content)

@@ -25,8 +25,8 @@ Saved = Callable[[OSError | None], None]
 
 
 class _Write(msgspec.Struct):
-    folder: str
     work: Callable[[], None]
+    folder: str = ""
     waiters: list[Saved] = []
     error: OSError | None = None
     mistake: Exception | None = None
@@ -42,10 +42,15 @@ class StateWriter:
         self._done, self._signal_done = os.pipe()
         reactor.read(Descriptor(self._done), self._ended)
 
-    def submit(self, path: str, work: Callable[[], None], then: Saved) -> None:
-        """Queues `work`, which writes the whole content of `path`. Calls `then` once."""
-        write = self._queued.setdefault(path, _Write(os.path.dirname(path), work))
+    def submit(self, path: str, work: Callable[[], None], then: Saved, warns: bool = True) -> None:
+        """Queues `work`, which writes the whole content of `path`. Calls `then` once.
+
+        With `warns`, the status names the folder if the write fails or stalls.
+        """
+        write = self._queued.setdefault(path, _Write(work))
         write.work = work
+        if warns:
+            write.folder = os.path.dirname(path)
 
         def answer(error: OSError | None) -> None:
             timer.cancel()

@@ -28,12 +28,12 @@ _is_stuck: dict[str, Callable[[], bool]] = {}  # whether the last patient write 
 
 @contextmanager
 def watched(folder: str) -> Iterator[None]:
-    """Surrounds a write, in any thread."""
+    """Surrounds a write, in any thread. Without a folder, it draws no warning."""
     key = object()
     _running[key] = folder, time.monotonic()
     try:
         yield
-        forget_failure(folder)
+        _failed.pop(folder, None)
     except OSError as error:
         # The disk is not to blame for a cleaner, or for a socket's long path, which Python refuses.
         if error.errno not in (errno.ENOENT, None, *OUT_OF_RESOURCES):
@@ -41,10 +41,6 @@ def watched(folder: str) -> Iterator[None]:
         raise
     finally:
         del _running[key]
-
-
-def forget_failure(folder: str) -> None:
-    _failed.pop(folder, None)
 
 
 def problems() -> dict[str, str]:

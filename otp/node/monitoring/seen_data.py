@@ -5,15 +5,13 @@ The record is kept outside that folder: see `otp.durable.missing`.
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 
 from otp.core.frames import NodeConfig
 from otp.core.requests import SeeData
-from otp.core.system.folder_writes import forget_failure
 from otp.core.tree import WireChild, WireSupervisor
-from otp.supervisor.state_file import StateFile, state_folder
+from otp.supervisor.state_file import StateFile
 from otp.supervisor.state_writer import StateWriter
 
 CHILDREN_MAX = 10_000
@@ -57,17 +55,18 @@ class SeenData:
             del self._seen[min(self._seen, key=self._seen.__getitem__)]
         # No time may repeat, or an old acceptance would count again.
         self._seen[entry] = max(time.time_ns() // 1_000_000, since + 1)
-        self._file.save(self._seen, lambda error: self._saved(child, error))
-        return 0
 
-    def _saved(self, child: str, error: OSError | None) -> None:
+        # With `protect`, the child notices a missing volume by itself, and needs no state folder.
         spec = self._declared_at(child)
-        # With `protect`, the child notices a missing volume by itself.
-        is_protected = isinstance(spec, WireSupervisor) and spec.durable and spec.durable.protect
-        if is_protected:
-            forget_failure(state_folder(os.environ).rstrip("/"))  # it needs no state folder
-        elif error is not None:
-            self._report_problem(
-                f"the node cannot remember that {child} has data ({error}), so it may not notice "
-                "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"
-            )
+        is_needed = not (isinstance(spec, WireSupervisor) and spec.durable and spec.durable.protect)
+
+        def saved(error: OSError | None) -> None:
+            if error and is_needed:
+                self._report_problem(
+                    f"the node cannot remember that {child} has data ({error}), so it may not "
+                    "notice a missing volume; set XDG_STATE_HOME to a writable folder, or use "
+                    "`protect`"
+                )
+
+        self._file.save(self._seen, saved, is_needed)
+        return 0

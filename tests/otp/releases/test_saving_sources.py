@@ -6,6 +6,7 @@ import errno
 import os
 import py_compile
 from importlib.machinery import EXTENSION_SUFFIXES
+from unittest.mock import Mock
 
 import pytest
 
@@ -162,6 +163,18 @@ def test_bytecode_is_shared_by_releases_and_removed_with_the_last_one(disk, monk
     monkeypatch.setattr(import_finders, "compile", None, raising=False)
     assert import_finders.load(b"VERSION = 1\n", "new.py", folder).co_filename == "new.py"
     store.discard(new)
+    assert disk.stored() == []
+
+
+def test_a_failed_removal_does_not_count_as_a_good_write(disk, monkeypatch) -> None:
+    code = disk.save()
+    with monkeypatch.context() as read_only:
+        read_only.setattr(os, "unlink", Mock(side_effect=OSError(errno.EROFS, "Read-only")))
+        with pytest.raises(OSError, match="Read-only"):
+            store.discard(code)
+
+    store.discard(code)
+    store.discard(code)  # a cleaner may have been there first
     assert disk.stored() == []
 
 
