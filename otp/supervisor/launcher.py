@@ -142,6 +142,7 @@ class Launcher:
             critical(self._observer.process_spawned)(process, None)  # an update calls this
         return process, mailbox
 
+    @critical
     def unsupervised_exited(self, process: ChildProcess, reason: Reason) -> None:
         """Report the exit of an unsupervised worker, so that its output pipes are closed."""
         self._observer.process_exited(process, reason)

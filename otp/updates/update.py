@@ -112,7 +112,10 @@ class Update:
     def _end_plainly(self, problem: str) -> None:
         """An update that never ends would hold up all later ones."""
         if not self.info.has_ended:
-            self.progress.info = replace(self.info, state="failed", problem=problem)
+            version = self.info.version + 1
+            self.progress.info = replace(
+                self.info, version=version, state="failed", problem=problem
+            )
             self._changed(self)
 
     # ------------------------------------------------------------ cancellation
@@ -195,9 +198,8 @@ class Update:
                 resume(error)
 
             def check() -> None:
-                with contained(lambda problem: end(UpdateAborted(problem))):
-                    if is_over():
-                        end()
+                if Contained(is_over, lambda problem: end(UpdateAborted(problem)))():
+                    end()
 
             timer = self.supervisors.reactor.after(seconds, end)  # it must never be skipped
             self._watchers.append(check)
