@@ -85,7 +85,7 @@ class contained:
         pass
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        if listener is None or not isinstance(error, Exception):
+        if not (kind and listener and isinstance(error, Exception)):
             return False
         problem = _record(error)
         with contained():  # it may need the code that has just failed

@@ -325,7 +325,7 @@ class LoggerManager:
         node = self._config.name
         style = self._config.log
         line = format_report(report, node, style) if style != "none" else ""
-        text = report_text(report).removeprefix(f"{report.path}: ")
+        text = report_text(report).removeprefix(f"{report.path}: ") if self.capturing else ""
         at = report.at
         if isinstance(report, ChildStarted):
             for process in self._spawned_at:

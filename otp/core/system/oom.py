@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 
 EXPIRY_SECONDS = 5.0
 """The interval of `OomKills.expire`. A large process needs seconds to release its memory."""
+COUNTERS_BYTES_MAX = 4096
 
 
 class OomKills:
@@ -50,7 +52,13 @@ def _counter_files(membership: str, root: str) -> list[str]:
 
 
 def _count(file: str) -> int | None:
-    with suppress(OSError, ValueError), open(file, "rb", buffering=0) as counters:
-        words = counters.read().split()
-        return int(dict(zip(words[::2], words[1::2], strict=True)).get(b"oom_kill", b""))
-    return None
+    # The restart of each killed process waits for this, and `open` takes twice as long.
+    try:
+        fd = os.open(file, os.O_RDONLY)
+        try:
+            words = os.read(fd, COUNTERS_BYTES_MAX).split()
+        finally:
+            os.close(fd)
+        return int(words[words.index(b"oom_kill") + 1])
+    except (OSError, LookupError, ValueError):
+        return None
