@@ -5,11 +5,14 @@ import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from queue import Empty
+from unittest import mock
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+import otp
 from otp.core import messages as m
 from otp.core.reports import (
     ChildExited,
@@ -24,6 +27,7 @@ from otp.core.reports import (
     StrangerRejected,
 )
 from otp.core.requests import Metric, ProcessInfo
+from otp.core.tree import MetricsConfig
 from otp.telemetry import exporter
 from otp.telemetry.exporter import (
     CONTENT_TYPE,
@@ -178,14 +182,55 @@ def test_counts_of_removed_children_are_added_to_their_supervisor() -> None:
     """A thousand jobs have one time series, and the sum over all children never decreases."""
     counts = ReportCounts()
     for number in range(1000):
-        counts.add(ChildExited(f"root/jobs/job-{number}", 0.0, 7, m.NORMAL))
+        counts.add(ChildExited(f"root/job-{number}", 0.0, 7, m.NORMAL))
     counts.add(ChildExited("root/x", 0.0, 7, m.NORMAL))
-    assert shown(counts)["otp_child_exits_total", "root/jobs/*/normal"] == 1000
-    counts.add(ChildExited("root/jobs/job-7", 0.0, 7, m.NORMAL))
+    assert shown(counts)["otp_child_exits_total", "root/*/normal"] == 1000
+    counts.add(ChildExited("root/job-7", 0.0, 7, m.NORMAL))
     found = shown(counts)
-    assert found["otp_child_exits_total", "root/jobs/*/normal"] == 1001
+    assert found["otp_child_exits_total", "root/*/normal"] == 1001
     assert found["otp_child_exits_total", "root/x/normal"] == 1
     assert len(counts.exits) == 2
+
+
+def test_counts_of_a_removed_subtree_move_to_the_nearest_supervisor_that_remains() -> None:
+    counts = ReportCounts()
+    for path in ("root/sessions/1/pool/w1", "root/sessions/1/pool/w2", "root/sessions/2/w"):
+        counts.add(ChildExited(path, 0.0, 7, CRASH))
+        counts.add(ChildStartFailed(path, 0.0, CRASH))
+    counts.add(GaveUp("root/sessions/2", 0.0))
+
+    counts.merge_removed({"root", "root/sessions", "root/sessions/1", "root/sessions/1/pool"})
+    assert counts.start_failures == {"root/sessions/1/pool/*": 2, "root/sessions/*": 1}
+
+    counts.merge_removed({"root", "root/sessions"})
+    assert counts.exits == {("root/sessions/*", "crash"): 3}
+    assert counts.start_failures == {"root/sessions/*": 3}
+    assert counts.gave_up == {"root/sessions/*": 1}
+
+
+def test_counts_are_merged_although_nobody_asks_for_the_page(on_shared_node, monkeypatch) -> None:
+    monkeypatch.setattr(exporter, "MERGE_SECONDS", 0.01)
+    node = on_shared_node(otp.Supervisor("root", children=[]))
+    config = MetricsConfig("a", f"{node.run_dir}/control.sock", "127.0.0.1:0")
+    lifeline, theirs = socket.socketpair()
+    with lifeline, theirs, mock.patch.object(exporter, "MetricsServer"):
+        unasked = exporter.Exporter(config, theirs)
+        reactor = unasked._reactor
+        counts = unasked._counts
+        seen = []
+
+        def remove_another() -> None:
+            if "root/removed" not in counts.start_failures:
+                seen.append(dict(counts.start_failures))
+                counts.add(ChildStartFailed("root/removed", 0.0, CRASH))
+            reactor.after(0.01, reactor.stop if len(seen) == 3 else remove_another)
+
+        reactor.after(0, remove_another)
+        reactor.after(60, reactor.stop)
+        with closing(reactor), closing(unasked._control):
+            reactor.run()
+
+    assert seen == [{}, {"root/*": 1}, {"root/*": 2}]
 
 
 @pytest.mark.parametrize("path", ['root/"q"', "root/back\\slash", "root/new\nline", "root/ü"])
