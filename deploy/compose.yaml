@@ -28,7 +28,7 @@ services:
       - --data-dir=/data
       - --listen-client-urls=http://0.0.0.0:2379
       - --advertise-client-urls=http://etcd:2379
-      - --auto-compaction-retention=1h
+      - --auto-compaction-retention=1m
     volumes: ["etcd:/data"]
     restart: unless-stopped
 

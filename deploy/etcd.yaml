@@ -20,9 +20,9 @@ client-transport-security: &tls
 peer-transport-security: *tls
 # Nodes use the JSON interface, which is off by default when etcd uses a configuration file.
 enable-grpc-gateway: true
-# Keep only the last hour of revisions, so that the database cannot grow without limit.
+# Nodes never read old revisions. Keep only the last minute, so that they cannot fill the database.
 auto-compaction-mode: periodic
-auto-compaction-retention: 1h
+auto-compaction-retention: 1m
 # A member that returns after an outage must not force an election. etcd 3.4 has this off.
 pre-vote: true
 # A round trip between data centres can take 100 ms.
