@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from otp.core.errors import CallTimeout
+from otp.copies.copy_requests import GetCopy
+from otp.core.errors import CallTimeout, Overloaded
 from otp.replication.backoff import Backoff
 from otp.replication.messages import (
     Ack,
@@ -28,6 +29,8 @@ RETRY_SECONDS = 2.0
 """Time between two attempts to open a lane. Also the timeout of an attempt."""
 RETRY_SECONDS_MAX = 16.0
 """Both double after a timeout, up to this: opening a lane takes about five round trips."""
+CHECK_SECONDS = 15.0
+"""Time between two checks of a lane that is in use. Also the timeout of a check."""
 
 Place = tuple[str, bool]
 """A node, and whether the lane is for refills."""
@@ -36,8 +39,11 @@ Place = tuple[str, bool]
 class Connections:
     """Connects one copy to its peers. `address_on` returns the address of the copy on a node."""
 
-    def __init__(self, server: GenServer, address_on: Callable[[str], str]) -> None:
-        self._server, self._address_on = server, address_on
+    def __init__(self, server: GenServer, key: str, address_on: Callable[[str], str]) -> None:
+        self._server = server
+        self._key = key
+        self._address_on = address_on
+        self._check_at: dict[Place, float] = {}
         self._lanes: dict[Place, Lane] = {}
         self._attempts: dict[Place, Backoff] = {}
 
@@ -66,6 +72,8 @@ class Connections:
     def _way_to(self, place: Place) -> Lane | str:
         lane = self._lanes.get(place)
         if lane is not None and lane.open:
+            if time.monotonic() >= self._check_at[place]:
+                self._check(place, lane)
             return lane
         address, now = self._address_on(place[0]), time.monotonic()
         attempt = self._attempts.setdefault(place, Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX))
@@ -75,9 +83,26 @@ class Connections:
             self._server.open_lane(address, then, timeout=attempt.seconds)
         return address
 
+    def _check(self, place: Place, lane: Lane) -> None:
+        """Closes a lane that brings no reply. Behind a proxy, TCP never notices that it is dead.
+
+        The mailrooms' heartbeats use other connections. A mistake only costs a new lane.
+        """
+
+        def close_if_silent(reply: object, error: Exception | None) -> None:
+            if isinstance(error, CallTimeout):
+                lane.close()
+
+        self._check_at[place] = time.monotonic() + CHECK_SECONDS
+        try:
+            lane.send_request(GetCopy(self._key), close_if_silent, timeout=CHECK_SECONDS)
+        except Overloaded:  # it has taken nothing for a long time
+            lane.close()
+
     def _opened(self, place: Place, lane: Lane, error: Exception | None) -> None:
         if error is None:
             self._lanes[place] = lane
+            self._check_at[place] = time.monotonic() + CHECK_SECONDS
             self._attempts[place].reset()
         elif isinstance(error, CallTimeout):
             self._attempts[place].grow()

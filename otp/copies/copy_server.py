@@ -81,7 +81,7 @@ class CopyServer(GenServer):
         self._tick: int | None = None  # the timer of the next `Tick`, which comes at this time
         self._tick_at = float("inf")
         self._asked: list[Any] = []  # requests to the record store without an answer
-        self._connections = Connections(self, self.address_on)
+        self._connections = Connections(self, key, self.address_on)
         self._watched: int | None = None  # the monitor of the writer
         self._watched_node = ""
         self._silent: dict[int, str] = {}  # monitors of silent followers, and their nodes

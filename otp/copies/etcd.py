@@ -50,6 +50,9 @@ ASK_SECONDS: Final = 1.0
 """Interval of requests while changes come one after the other, or without a watch."""
 ALIVE_SECONDS: Final = 1.0
 """Interval in which a node asks whether the watched member still runs. etcd does not log that."""
+WATCH_SECONDS_MAX: Final = 30.0
+"""A silent watch is replaced after this time. The member's answers on other connections say nothing
+about it, and a proxy answers keepalives itself. A shorter time would fill the log of etcd."""
 RETURN_SECONDS: Final = 10.0
 """Interval in which a node that has left the first endpoint asks whether it is well again."""
 TIMEOUT_GROWTH_MAX: Final = 4
@@ -141,6 +144,7 @@ class EtcdRecords(RemoteRecords):
         self._watch: Response | None = None
         """The request for the next change, at the first member."""
         self._has_failed = False  # a member, since the watch began
+        self._renew_at = 0.0
         self._alive_at = 0.0
         self.poll_seconds = ASK_SECONDS
 
@@ -288,9 +292,12 @@ class EtcdRecords(RemoteRecords):
         self._check_first_endpoint()
         if self._watch is not None and self._is_quiet(self._watch):
             self.poll_seconds = POLL_SECONDS
-            return False
+            if time.monotonic() < self._renew_at:
+                return False
+        else:
+            self.poll_seconds = ASK_SECONDS
+
         self._stop_watching()
-        self.poll_seconds = ASK_SECONDS
         self._start_watching()
         # Only now: the HTTP library may have read a change together with the start of the watch,
         # and `poll` does not see what it has read.
@@ -326,13 +333,15 @@ class EtcdRecords(RemoteRecords):
         if b'"created"' in answer and b'"canceled"' not in answer:
             self._watch = watch
             self._alive_at = time.monotonic()
+            self._renew_at = self._alive_at + WATCH_SECONDS_MAX
         else:
             watch.close()
 
     def _is_quiet(self, watch: Response) -> bool:
         """Returns whether nothing has changed, and the watched member still runs.
 
-        A watch ends at the first change. It also ends if its member exits or loses the leader.
+        A watch ends at the first change. It also ends if its member exits or loses the leader, or
+        if its keepalives get no answer.
         """
         if self._has_failed:
             return False

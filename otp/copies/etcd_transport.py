@@ -16,25 +16,30 @@ from urllib3.util import create_urllib3_context
 from otp.copies.store_timeout import StoreTimeout
 from otp.core import tcp
 from otp.core.tls_clients import verify_like_curl
+from otp.mailroom.network.peers import set_tcp_options
 
 
 class _Connection(HTTPConnection):
     def _new_conn(self) -> socket.socket:
+        """Sends keepalives: a router may forget a watch, or a connection that waits in the pool."""
+        sock = self._open_socket()
+        set_tcp_options(sock)
+        return sock
+
+    def _open_socket(self) -> socket.socket:
         """Raises the errors of urllib3, with its words."""
         if not isinstance(self.timeout, int | float):  # without a limit, each address gets its turn
             return super()._new_conn()
 
         try:
             # Unlike `host`, it keeps the final dot of a full name.
-            sock = tcp.connect(self._dns_host, self.port, self.timeout)
+            return tcp.connect(self._dns_host, self.port, self.timeout)
         except TimeoutError as error:
             text = f"Connection to {self.host} timed out. (connect timeout={self.timeout})"
             raise ConnectTimeoutError(self, text) from error
         except (OSError, UnicodeError) as error:
             text = f"Failed to establish a new connection: {error}"
             raise NewConnectionError(self, text) from error
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return sock
 
 
 class _TlsConnection(HTTPSConnection, _Connection):

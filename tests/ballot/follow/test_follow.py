@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -29,6 +30,7 @@ from otp.testing import eventually
 from tests.ballot.follow.fake_site import KEY, FakeSite
 from tests.ballot.samples import definition
 from tests.support.errors import raises
+from tests.support.silent_proxy import silent_proxy
 
 CHANGES = 12
 
@@ -94,6 +96,22 @@ def test_wrong_answers_lead_to_the_next_site(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.long
+def test_a_stream_that_has_gone_silent_is_resumed(monkeypatch):
+    monkeypatch.setattr("ballot.follow.site_client.ANSWER_SECONDS_MAX", 0.5)
+    reports = []
+    with FakeSite(1) as site, silent_proxy(site.server.server_port) as proxy:
+        client = SiteClient([f"http://{proxy.address}/elections/{KEY}"], report=reports.append)
+        with closing(client.changes("")) as stream:
+            numbers = (change.number for _, change in stream if change)
+            assert next(numbers) == 1
+
+            assert proxy.silence()
+            site.end()
+            assert next(numbers) == 2
+    assert "no response" in reports[0]
+
+
 def test_an_election_that_does_not_exist_yet(tmp_path):
     reports = []
     with FakeSite() as site:

@@ -13,6 +13,7 @@ from contextlib import ExitStack, closing
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -23,9 +24,13 @@ from etcd3gw.exceptions import ConnectionTimeoutError, Etcd3Exception
 from otp.cli import certificates
 from otp.copies.coordination import open_records
 from otp.copies.copy_requests import ClusterNodes
+from otp.copies.documents import Write
 from otp.copies.etcd import ALIVE_SECONDS, POLL_SECONDS, _reason
+from otp.copies.etcd_document import EtcdDocument
+from otp.copies.log_user import PLAIN
 from otp.copies.record_queue import Stored, Swap, Transaction
 from otp.copies.records import CoordinationError, Records
+from otp.core.system.kill_switch import is_readable
 from otp.spec.etcd import EtcdOptions, split_endpoint
 from otp.testing import eventually
 from tests.contracts.record_store import (
@@ -43,6 +48,7 @@ from tests.contracts.remote_store import RemoteStoreContract
 from tests.support.errors import raises
 from tests.support.etcd import WITHOUT_ETCD, EtcdMembers, etcd_members, installed
 from tests.support.ports import ports_in_a_row
+from tests.support.silent_proxy import SilentProxy, silent_proxy
 
 GUIDE = Path(__file__).parents[3] / "docs/elections/recovery.md"
 needs_etcd = pytest.mark.skipif(not installed(), reason=WITHOUT_ETCD)
@@ -355,6 +361,66 @@ def test_a_node_sends_no_requests_while_nothing_changes(
     with closing(open_records(options)) as other:
         other.compare_and_swap(KEY, FIRST, ACTIVE)
     eventually(store.changed_by_others)
+
+
+@pytest.fixture
+def proxy(options: EtcdOptions) -> Iterator[SilentProxy]:
+    with silent_proxy(split_endpoint(options.endpoints[0])[2]) as proxy:
+        yield proxy
+
+
+def through(proxy: SilentProxy, options: EtcdOptions) -> EtcdOptions:
+    return msgspec.structs.replace(options, endpoints=(f"http://{proxy.address}",))
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_watch_sends_keepalives_so_that_a_router_remembers_it(store: Records) -> None:
+    store.changed_by_others()
+    sock = store._watch.raw.connection.sock
+    assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 5
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_watch_of_records_that_has_gone_silent_is_replaced(
+    store: Records, options: EtcdOptions, proxy: SilentProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = SimpleNamespace(monotonic=lambda: now)
+    now = 0.0
+    monkeypatch.setattr("otp.copies.etcd.time", clock)
+    with closing(open_records(through(proxy, options))) as watcher:
+        assert not watcher.changed_by_others()
+        assert proxy.silence(b"/watch")
+        put(store, FIRST)
+
+        now = 30.0
+        assert watcher.changed_by_others()
+
+        store.compare_and_swap(KEY, FIRST, ACTIVE)
+        eventually(watcher.changed_by_others, what="a notice from the new watch")
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_watch_of_a_document_that_has_gone_silent_is_replaced(
+    options: EtcdOptions, proxy: SilentProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def is_notified() -> bool:
+        return is_readable(watcher.watch_fd, 0) and watcher.take_notifications()
+
+    monkeypatch.setattr("otp.copies.etcd_document.SILENCE_SECONDS_MAX", 0.5)
+    with (
+        closing(EtcdDocument(through(proxy, options), PLAIN)) as watcher,
+        closing(EtcdDocument(options, PLAIN)) as writer,
+    ):
+        eventually(is_notified, within=60, what="the start of the watch")
+        watcher.update(lambda _: None)
+        assert proxy.silence(b"/watch")
+
+        writer.update(lambda _: Write({}, notifies=True))
+        eventually(is_notified, within=60)
 
 
 @pytest.fixture(scope="module")

@@ -64,7 +64,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 def test_a_lane_that_opens_slowly_gets_more_time(server: Any) -> None:
     server.seconds = 5.0
-    lanes = Connections(server, lambda node: f"shard@{node}")
+    lanes = Connections(server, "key", lambda node: f"shard@{node}")
 
     for _ in range(4):
         lanes.send(("b",), ack(1))
