@@ -30,6 +30,20 @@ OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clie
 
 VIOLATIONS = 'axe.run({resultTypes: ["violations"]}).then(({violations}) => ({violations}))'
 
+TIMEOUTS_ON_DEMAND = """{
+  const waiting = [];
+  AbortSignal.timeout = ms => {
+    const control = new AbortController();
+    waiting.push([ms, control]);
+    return control.signal;
+  };
+  window.timeOut = () => waiting.splice(0).map(([ms, control]) => {
+    control.abort(new DOMException("timed out", "TimeoutError"));
+    return ms;
+  });
+}; 0"""
+"""After this script, `timeOut()` ends the time of a page's requests, and returns their limits."""
+
 COVERED = """[...document.links].filter(link => link.checkVisibility()).filter(link => {
   link.scrollIntoView({block: "center"})
   const box = link.getClientRects()[0]

@@ -2,10 +2,11 @@
 // Asks each second which lines of the page have changed. Pages work without this.
 const problem = document.getElementById("problem");
 const ahead = Date.now() / 1000 - document.body.dataset.now;  // this clock, and that of the node
+const ANSWER_MS_MAX = 30000;  // a tunnel can go silent without closing the connection
 let version = 0, lines = [];
 async function refresh() {
   if (document.hidden || !getSelection().isCollapsed) return;  // somebody copies text
-  const answer = await fetch(`/live${location.search || "?"}&version=${version}`);
+  const answer = await fetch(`/live${location.search || "?"}&version=${version}`, {signal: AbortSignal.timeout?.(ANSWER_MS_MAX)});
   if (!answer.ok) throw new Error(await answer.text());
   const update = await answer.json();
   if (update.version !== version) {
@@ -44,7 +45,9 @@ async function live() {
   try {
     await refresh();
   } catch (error) {
-    problem.textContent = error instanceof TypeError ? "No connection: the node may have stopped." : error.message;
+    const isLost = error instanceof TypeError || error instanceof DOMException;
+    problem.textContent = isLost ? "No connection: the node may have stopped." : error.message;
+    version = 0;  // the next answer then removes this text, even if the page has not changed
   }
   setTimeout(live, 1000);
 }

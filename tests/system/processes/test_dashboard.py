@@ -14,8 +14,9 @@ import pytest
 import otp
 from otp.core import marker
 from otp.testing import BreakableNode, Start, eventually
-from tests.support.browser import DESKTOP, check_page
+from tests.support.browser import DESKTOP, SECONDS_MAX, TIMEOUTS_ON_DEMAND, check_page
 from tests.support.ports import ports_in_a_row
+from tests.support.silent_proxy import silent_proxy
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
@@ -187,6 +188,30 @@ def test_a_page_shows_a_restart_without_a_reload(otp_start: Start, browser: Brow
     node.stop()
     page.get_by_text("No connection").wait_for()
     page.context.close()
+
+
+@pytest.mark.long
+def test_a_page_notices_a_silent_tunnel_and_recovers(
+    node: otp.StartedNode, browser: Browser
+) -> None:
+    def has_unanswered_request() -> bool:
+        proxy.silence()
+        return any(b"version" in flow.lost for flow in proxy.flows)  # a request, or its answer
+
+    url = urlsplit(Visitor(node).url)
+    with silent_proxy(url.port) as proxy, browser.new_page() as page:
+        page.add_init_script(TIMEOUTS_ON_DEMAND)
+        page.goto(f"http://{proxy.address}/?{url.query}")
+        eventually(lambda: page.evaluate("version"), within=SECONDS_MAX)
+        eventually(has_unanswered_request, within=SECONDS_MAX)
+        page.evaluate("getSelection().selectAllChildren(document.body)")  # it pauses the updates
+
+        assert {*page.evaluate("timeOut()")} == {30_000}
+        page.get_by_text("No connection").wait_for()
+
+        proxy.close_silent()
+        page.evaluate("getSelection().removeAllRanges()")
+        page.get_by_text("No connection").wait_for(state="detached")
 
 
 @pytest.mark.long

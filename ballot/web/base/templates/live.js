@@ -1,7 +1,7 @@
 "use strict";
 // Updates the page when an election on it has changed. Pages work without this.
 const script = document.currentScript;
-const RETRY_MS_MIN = 2000, RETRY_MS_MAX = 60000;
+const RETRY_MS_MIN = 2000, RETRY_MS_MAX = 60000, SILENCE_MS_MAX = 30000, ANSWER_MS_MAX = 60000;
 let waiting = 0, loading = false, again = false, stale = false;
 function soon() {  // many elections can change at once, and many pages are open
   waiting = waiting || setTimeout(refresh, 100 + 400 * Math.random());
@@ -15,7 +15,7 @@ async function refresh() {
     while (again) {
       again = false;
       stale = true;
-      const answer = await fetch(location.href);
+      const answer = await fetch(location.href, {signal: AbortSignal.timeout && AbortSignal.timeout(ANSWER_MS_MAX)});
       if (!answer.ok) continue;
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
       document.title = page.title;
@@ -57,9 +57,10 @@ function merge(old, fresh) {
 }
 setInterval(() => {  // other communities may still be counting, or the last try has failed
   if (stale || document.querySelector(".missing")) soon();
+  renewIfSilent();
 }, 15000);
 const note = document.getElementById("connection");
-let changes = null, last = script.dataset.after, retry = 0, delay = RETRY_MS_MIN;
+let changes = null, last = script.dataset.after, retry = 0, delay = RETRY_MS_MIN, heardAt = 0;
 function say(text) {  // a screen reader says it again if it is written again
   if (note.textContent !== text) note.textContent = text;
 }
@@ -68,6 +69,7 @@ function connect() {
   clearTimeout(retry);
   if (changes) changes.close();
   if (document.hidden) return;
+  heardAt = performance.now();
   const source = changes = new EventSource(`/api/events?key=${script.dataset.key}&after=${last}`);
   source.addEventListener("open", () => {
     delay = RETRY_MS_MIN;
@@ -84,9 +86,16 @@ function connect() {
   for (const name of ["restart", "election", "map"]) {
     source.addEventListener(name, event => {
       last = event.lastEventId;
+      heardAt = performance.now();
       soon();
     });
   }
+}
+// A script never sees the heartbeats, so it cannot tell a quiet stream from a dead one.
+function renewIfSilent() {
+  if (!changes || changes.readyState === EventSource.CLOSED || performance.now() - heardAt < SILENCE_MS_MAX) return;
+  if (changes.readyState === EventSource.CONNECTING) say(note.dataset.away);
+  connect();
 }
 document.addEventListener("visibilitychange", connect);
 connect();

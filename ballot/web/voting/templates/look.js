@@ -4,6 +4,7 @@
 // The link comes from the page that is being checked, so nothing in it is believed: the voter is that of
 // the code which the member enters, and marks that the count would refuse are not shown as a choice.
 (() => {
+  const ANSWER_MS = 20000;
   const place = document.getElementById("look");
   if (!place) return;
   const link = new Map(location.hash.slice(1).replace(/&amp;/g, "&").split("&").map(part => part.split("=")));
@@ -27,7 +28,8 @@
       const {id} = await envelopes.sealBallot(question, voter.key, marksOf(question), partsOf(question).slice(1));
       body.set(`id${question.number}`, id);
     }
-    const answer = await fetch(location.pathname.replace(/\/look$/, "") + location.search, {method: "POST", body}).catch(() => null);
+    const signal = AbortSignal.timeout && AbortSignal.timeout(ANSWER_MS);
+    const answer = await fetch(location.pathname.replace(/\/look$/, "") + location.search, {method: "POST", body, signal}).catch(() => null);
     return answer && answer.ok ? new DOMParser().parseFromString(await answer.text(), "text/html") : null;
   }
   // Shows what the envelope of a question has. Returns whether this is a ballot that counts.
