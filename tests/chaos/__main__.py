@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from ballot.client import Elections
-from tests.chaos import links
+from tests.chaos import gateway, links
 from tests.chaos.audit import Findings, audit_election
 from tests.chaos.faults import Faults
 from tests.chaos.load import ELECTIONS, REQUESTS_PER_SECOND, Gap, Voters
@@ -87,6 +87,7 @@ async def run(options: argparse.Namespace, conditions: Conditions | None, seed: 
     seconds = options.minutes * 60
     testbed = Testbed(nodes, conditions, options.earlier)
     draw = random.Random(seed)
+    gateway.start()
     say(f"starting {nodes} nodes")
     await asyncio.to_thread(testbed.start)
     say("all nodes are connected; creating elections")

@@ -17,6 +17,7 @@ import otp
 from ballot.client import RETRYABLE
 from ballot.requests import GROUP, slug
 from otp.copies.records import CoordinationError
+from tests.chaos import gateway
 from tests.chaos.machines import Machine, cut, heal
 from tests.chaos.testbed import SLEEPY, Testbed, data_centre, pause, socket_dir
 
@@ -24,6 +25,8 @@ PAUSE_SECONDS = 2.0, 5.0
 """From the start of one fault to that of the next."""
 FREEZE_SECONDS = 5.0, 30.0
 PARTITION_SECONDS = 2.0, 20.0
+FIREWALL_SECONDS = 30.0
+"""By then, the machines must have given up the connections that a firewall has forgotten."""
 OFF_SECONDS = 0.5, 10.0
 """How long a machine is without power."""
 LOST_MAX = 2
@@ -71,6 +74,8 @@ class Faults:
         end = time.monotonic() + seconds
         draw, kinds = random.Random(self._seed), list[str]()
         async with asyncio.TaskGroup() as faults:
+            faults.create_task(self._restart_gateway())
+            faults.create_task(self._restart_firewalls())
             while (left := end - time.monotonic()) > 0:
                 await self._wait(min(left, draw.uniform(*PAUSE_SECONDS)))
                 if not kinds:  # each kind once, in another order each time
@@ -88,6 +93,10 @@ class Faults:
     async def _wait(self, seconds: float) -> None:
         """Waits for this time, or until all faults have to end."""
         await pause(self._over, seconds)
+
+    async def _goes_on_after(self, seconds: float) -> bool:
+        await self._wait(seconds)
+        return not self._over.is_set()
 
     @asynccontextmanager
     async def _fault(
@@ -185,6 +194,21 @@ class Faults:
             partition = await asyncio.to_thread(cut_off)
             await self._wait(draw.uniform(*PARTITION_SECONDS))
             await asyncio.to_thread(heal, partition)
+
+    async def _restart_gateway(self) -> None:
+        draw = random.Random(self._seed)
+        while await self._goes_on_after(draw.uniform(*gateway.RESTART_SECONDS)):
+            async with self._fault("restart gateway", "between all machines"):
+                await asyncio.to_thread(gateway.restart)
+
+    async def _restart_firewalls(self) -> None:
+        draw = random.Random(self._seed)
+        while await self._goes_on_after(gateway.FIREWALL_EVERY_SECONDS):
+            node = draw.choice([node for node in self._testbed.nodes.values() if node.on])
+            async with self._fault("restart firewall", f"of {node}", node):
+                firewall = await asyncio.to_thread(gateway.forget_for_good, node)
+                await self._wait(FIREWALL_SECONDS)
+                await asyncio.to_thread(heal, firewall)
 
     # --- memory --------------------------------------------------------------------------------
 

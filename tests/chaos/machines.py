@@ -1,5 +1,8 @@
 """Machines made of Linux namespaces: each has its own network, processes, mounts and memory.
 
+Each also has its own host name and monotonic clocks, so a time that is sent to another machine
+means nothing there. The time of day is the same on all of them.
+
 All machines are in the namespaces of the program that starts them (`enter`). They end with its
 first process, however it ends, and nothing outside sees their names: there is nothing to clean up.
 """
@@ -7,9 +10,11 @@ first process, however it ends, and nothing outside sees their names: there is n
 from __future__ import annotations
 
 import os
+import random
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -19,6 +24,7 @@ from typing import Final, NoReturn
 import psutil
 
 NAMESPACES: Final = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+OWN_NAME_AND_CLOCKS: Final = ("--uts", "--time")
 PROGRAMS: Final = {
     "etcd": "etcd-server",
     "ip": "iproute2",
@@ -43,8 +49,16 @@ nft 'table bridge test {{ chain forward {{ type filter hook forward priority 0; 
 """
 """All machines are connected to one switch. The last line only checks that it can drop packets."""
 
-BOOT: Final = 'mount -t tmpfs tmpfs /dev/shm; while :; do "$@"; sleep 0.2; done'
+BOOT: Final = """
+hostname "$0"
+mount -t tmpfs tmpfs /dev/shm
+while :; do "$@"; sleep 0.2; done
+"""
 """The first process of a machine. It starts its program again, as systemd does."""
+UPTIME_SECONDS_MAX: Final = 400 * 86_400
+"""A machine has been running for up to this long when it is first switched on."""
+BOOT_SECONDS: Final = 5
+"""Its uptime when it is switched on again, so its clocks go back."""
 
 
 EXIT_FAILED: Final = 1
@@ -61,9 +75,8 @@ def reason_to_skip(**more: str) -> str:
         package for name, package in (PROGRAMS | more).items() if shutil.which(name) is None
     ]:
         return f"a program is missing: apt-get install {' '.join(missing)}"
-    tried = subprocess.run(
-        [*NAMESPACES, "--net", "sh", "-ec", SWITCH], capture_output=True, text=True, check=False
-    )
+    command = [*NAMESPACES, *OWN_NAME_AND_CLOCKS, "--net", "sh", "-ec", SWITCH]
+    tried = subprocess.run(command, capture_output=True, text=True, check=False)
     if tried.returncode == 0:
         return ""
     return f"no permission for namespaces and networks ({tried.stderr.strip().splitlines()[0]})"
@@ -105,6 +118,7 @@ class Machine:
         """Where its cable is plugged in. `Links` gives each site a bridge."""
         self._program, self._environ = program, environ
         self._shell: subprocess.Popen[bytes] | None = None
+        self._uptime = random.Random(name).randrange(BOOT_SECONDS, UPTIME_SECONDS_MAX)
 
     def __repr__(self) -> str:
         return self.name
@@ -125,10 +139,16 @@ class Machine:
         _ip("-batch", "-", text="\n".join(commands))
         inside = (f"addr add {self.address}/16 dev eth0", "link set eth0 up", "link set lo up")
         _ip("-netns", name, "-batch", "-", text="\n".join(inside))
+
+        clocks = [
+            f"--monotonic={self._uptime - int(time.monotonic())}",
+            f"--boottime={self._uptime - int(time.clock_gettime(time.CLOCK_BOOTTIME))}",
+        ]
+        self._uptime = BOOT_SECONDS
         with (DISKS / f"{name}.log").open("ab") as log:
             machine = ["nice", "-n", str(NICE), "ip", "netns", "exec", name, *NAMESPACES]
             self._shell = subprocess.Popen(
-                [*machine, "sh", "-c", BOOT, "sh", *self._program],
+                [*machine, *OWN_NAME_AND_CLOCKS, *clocks, "sh", "-c", BOOT, name, *self._program],
                 env={**os.environ, **self._environ},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -158,7 +178,7 @@ class Machine:
         """Runs a shell script on the machine. `stdout` includes the errors."""
         enter = ["nsenter", "--mount", "--net", "--pid", f"--target={self.processes()[0].pid}"]
         return subprocess.run(
-            [*enter, "sh", "-ec", script],
+            [*enter, *OWN_NAME_AND_CLOCKS, "sh", "-ec", script],
             env={**os.environ, **self._environ},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -197,16 +217,17 @@ def cut(sources: Iterable[Machine], targets: Iterable[Machine], *, one_way: bool
     if not one_way:
         rules.append(f"ip saddr {{ {other} }} ip daddr {{ {one} }} drop")
     hook = "type filter hook forward priority 0"
-    _nft(f"table bridge {name} {{ chain forward {{ {hook}; {'; '.join(rules)}; }}; }}")
+    nft(f"table bridge {name} {{ chain forward {{ {hook}; {'; '.join(rules)}; }}; }}")
     return name
 
 
 def heal(partition: str) -> None:
     """Ends a partition."""
-    _nft(f"delete table bridge {partition}")
+    nft(f"delete table bridge {partition}")
 
 
-def _nft(command: str) -> None:
+def nft(command: str) -> None:
+    """Changes the rules of the switch."""
     subprocess.run(["nft", command], check=True)
 
 

@@ -24,7 +24,7 @@ import otp
 from otp.copies.copy_requests import GetCopy
 from otp.durable.rows import shard_of
 from otp.telemetry.durable_health import GetHealth
-from tests.chaos import links
+from tests.chaos import gateway, links
 from tests.chaos.durable.bank import Account
 from tests.chaos.durable.faults import FAULTS, LASTING, LOSSES, OF_HOLDERS, let_callers_work
 from tests.chaos.durable.history import Call, violations
@@ -47,6 +47,7 @@ LEASE_SECONDS = 8
 class Run:
     def __init__(self, seed, conditions):
         self.draw = random.Random(seed)
+        gateway.start()
         self.servers, self.spare, self.links = three_servers(LEASE_SECONDS, conditions)
         self.answer_seconds = ANSWER_SECONDS_MAX
         if conditions is not None:
@@ -123,7 +124,7 @@ class Run:
         key = self.singletons.start_key_on(victim)
         print(f"{time.strftime('%X')} {kind} on {victim}", flush=True)
         with FAULTS[kind](victim, others, self.draw):
-            can_answer = kind.endswith(("link", "disk", "jump"))
+            can_answer = kind.endswith(("link", "disk", "jump", "firewall"))
             seconds = self.change_all_shards(self.servers if can_answer else others)
             assert seconds < self.answer_seconds, f"no answer for {seconds:.0f} s"
             self.delays[kind].append(seconds)
@@ -135,16 +136,26 @@ class Run:
         self.await_health()
         self.singletons.await_takeover(key, self.servers)
 
-    def suffer_until(self, kinds, end):
+    def draw_faults(self, chosen):
+        """Yields kinds of faults for ever. Unless the user has chosen, a firewall comes by time."""
+        kinds = chosen or [kind for kind in FAULTS if kind != "firewall"]
+        firewall_at = time.monotonic()
         while True:
             # A freeze comes first, so that even the shortest run depends on the kernel's kill.
             shuffled = self.draw.sample(kinds, len(kinds))
             for kind in sorted(shuffled, key=lambda kind: kind != "freeze"):
-                self.suffer(kind)
-                found = self.singletons.violations()
-                assert not found, found
-                if time.monotonic() >= end:
-                    return
+                yield kind
+                if not chosen and time.monotonic() > firewall_at + gateway.FIREWALL_EVERY_SECONDS:
+                    yield "firewall"
+                    firewall_at = time.monotonic()
+
+    def suffer_until(self, chosen, end):
+        for kind in self.draw_faults(chosen):
+            self.suffer(kind)
+            found = self.singletons.violations()
+            assert not found, found
+            if time.monotonic() >= end:
+                return
 
     def stay_calm_until(self, end):
         def epochs():
@@ -202,7 +213,7 @@ def run_all(options, conditions):
     print(f"seed {options.seed}", flush=True)
     run = Run(options.seed, conditions)
     run.await_health()
-    threads = ThreadPoolExecutor(CALLERS + 1)
+    threads = ThreadPoolExecutor(CALLERS + 2)
     callers = [threads.submit(run.keep_calling, options.seed + n) for n in range(CALLERS)]
     callers.append(threads.submit(run.singletons.keep_calling, options.seed, run.is_over))
     end = time.monotonic() + 60 * options.minutes
@@ -210,7 +221,8 @@ def run_all(options, conditions):
     if options.calm:
         run.stay_calm_until(end)
     else:
-        run.suffer_until(options.fault or [*FAULTS], end)
+        callers.append(threads.submit(gateway.keep_restarting, options.seed, run.is_over))
+        run.suffer_until(options.fault, end)
     run.add_a_node()
     run.is_over.set()
     for caller in callers:

@@ -7,7 +7,7 @@ import time
 from contextlib import contextmanager
 from functools import partial
 
-from tests.chaos import machines
+from tests.chaos import gateway, machines
 from tests.chaos.durable.testbed import block, type_in, wait_for
 
 WORK_SECONDS = 3.0
@@ -79,6 +79,16 @@ def cut(count, victim, others, _):
     partition = machines.cut([victim], others[:count], one_way=False)
     yield
     machines.heal(partition)
+
+
+@contextmanager
+def firewall(victim, *_):
+    """Lasts longer than a lease, which the victim must renew over new connections."""
+    name = gateway.forget_for_good(victim)
+    yield
+    let_callers_work(victim.lease * 1.5)
+    wait_for(lambda: not victim.complaints(), what=f"a status without complaints on {victim}")
+    machines.heal(name)
 
 
 @contextmanager
@@ -191,4 +201,5 @@ FAULTS = {
     "flipped bits": flipped_bits,
     "truncated file": truncated_file,
     "old folder": old_folder,
+    "firewall": firewall,
 }
