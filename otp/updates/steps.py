@@ -101,6 +101,7 @@ class Driver:
     def _step(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
         waiting = [steps]
 
+        @critical
         def resume(answer: Any) -> None:
             if waiting:  # after a failure of `begin`, its request may still be answered
                 self._resume(waiting.pop(), finished, answer)
