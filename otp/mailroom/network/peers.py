@@ -334,10 +334,20 @@ REFUSE_SECONDS_FIRST, REFUSE_SECONDS_MAX = 0.02, 0.5
 """After a failure, messages to the node fail at once for this time, which doubles each time."""
 RECONNECT_SECONDS_FIRST, RECONNECT_SECONDS_MAX = 0.1, 2.0
 """Backoff before a reconnect. It doubles after each failure."""
+STABLE_SECONDS = 10.0
+"""A connection that is lost sooner does not reset the backoff.
+
+A node that cannot connect back closes our connection: at once if it is refused, but only after its
+timeouts if a firewall drops its packets.
+"""
 RECONNECTS_MAX = 60
 """Reconnects to a node that is not configured in `peers`. That node can still connect to us."""
 JITTER = 0.5
 """Random part of the backoff, so that many nodes do not reconnect at the same moment."""
+
+
+def _doubled(seconds: float, times: int) -> float:
+    return min(seconds * 2.0 ** min(times, 16), RECONNECT_SECONDS_MAX)
 
 
 class Peer:
@@ -381,6 +391,8 @@ class Peer:
         self._refuse_until = 0.0
         self._refuse_seconds = REFUSE_SECONDS_FIRST
         self._reconnects = 0
+        self._connected_at = 0.0
+        self._losses = 0  # of connections, since one has lasted
         self._reconnect = False
         self._reconnect_timer: Timer | None = None
 
@@ -446,8 +458,11 @@ class Peer:
             self._reconnect_timer = None
 
     def reset_backoff(self) -> None:
-        """Allows a connection at once: the other node has just connected to us, so it runs."""
-        self._refuse_until, self._refuse_seconds, self._reconnects = 0.0, REFUSE_SECONDS_FIRST, 0
+        """Allows a connection at once: the other node has just connected to us, so it runs.
+
+        That does not prove that we can reach it, so the pauses after a failure stay as long.
+        """
+        self._refuse_until = 0.0
         self.silent = False
 
     def _outgoing_done(self, problem: str) -> None:
@@ -459,7 +474,8 @@ class Peer:
             return
         self.fallbacks, self._first_problem = [], ""
         channel, self._outgoing = self._outgoing.channel, None
-        self._refuse_seconds, self._reconnects, self._reconnect = REFUSE_SECONDS_FIRST, 0, True
+        self._connected_at = self._reactor.now()
+        self._reconnect = True
         self.silent = False
         channel.send(hello(self._config.node, self.name, self._config.listen))
         process = f"mailroom@{self.name}"
@@ -484,11 +500,21 @@ class Peer:
         if endpoint is not None:
             self._reactor.forget(endpoint.channel)
             endpoint.close()
+            self._count_loss()
         unsent = [envelope for envelope, _ in self._backlog]
         self._backlog, self._backlog_bytes = [], 0
         self._back_off()
         self._disconnected(self, problem, unsent)
         return True
+
+    def _count_loss(self) -> None:
+        """Starts the pauses again, twice as long for each connection in a row that did not last."""
+        if self._reactor.now() - self._connected_at >= STABLE_SECONDS:
+            self._losses = 0
+        self._reconnects = self._losses
+        # Each connection logs two lines, so messages may cause no more than reconnects do.
+        self._refuse_seconds = _doubled(REFUSE_SECONDS_FIRST, self._losses)
+        self._losses += 1
 
     def _back_off(self) -> None:
         self._refuse_until = self._reactor.now() + self._refuse_seconds
@@ -502,9 +528,7 @@ class Peer:
         given_up = not self.configured and self._reconnects >= RECONNECTS_MAX
         if self._reconnect_timer is not None or given_up:
             return
-        backoff = min(
-            RECONNECT_SECONDS_FIRST * 2.0 ** min(self._reconnects, 16), RECONNECT_SECONDS_MAX
-        )
+        backoff = _doubled(RECONNECT_SECONDS_FIRST, self._reconnects)
         self._reconnects += 1
         self._reconnect_timer = self._reactor.after(
             backoff * (1 + JITTER * random.random()), self._reconnect_now

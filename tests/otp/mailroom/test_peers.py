@@ -7,6 +7,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from unittest import mock
 
 import pytest
 
@@ -303,6 +304,52 @@ def test_a_failed_connection_is_tried_again_after_a_growing_pause(world: World) 
     assert peer.queue(*call()) == "", "the other node has just connected to us"
     world.until(lambda: world.connected)
     assert peer.disconnect("the end")
+
+
+def lose_connection(world: World, peer: Peer, *, after: float) -> None:
+    world.until(lambda: peer.endpoint)
+    world.reactor.time += after
+    assert peer.disconnect("closed by the other side")
+
+
+@pytest.mark.parametrize("lasts", [0.0, 3 * HANDSHAKE_SECONDS_MAX], ids=["refused", "dropped"])
+def test_only_a_connection_that_has_lasted_resets_the_pause_before_a_reconnect(
+    world: World, monkeypatch: pytest.MonkeyPatch, lasts: float
+) -> None:
+    """The other node closes each connection, once it has failed to connect back."""
+    monkeypatch.setattr(peers, "JITTER", 0)
+    peer = world.peer()
+    pauses = []
+    peer.connect()
+    for seconds in [*[lasts] * 7, peers.STABLE_SECONDS + 1]:
+        peer.reset_backoff()  # its hello proves nothing either
+        world.until(lambda: peer.endpoint)
+        with mock.patch.object(world.reactor, "after", wraps=world.reactor.after) as after:
+            lose_connection(world, peer, after=seconds)
+        pauses.append(after.call_args.args[0])
+        world.reactor.time += pauses[-1] + 0.001
+
+    assert pauses == [0.1, 0.2, 0.4, 0.8, 1.6, 2.0, 2.0, 0.1]
+
+
+def test_messages_do_not_cut_short_the_pause_after_connections_that_did_not_last(
+    world: World,
+) -> None:
+    peer = world.peer()
+    for _ in range(8):
+        world.reactor.time += peers.RECONNECT_SECONDS_MAX
+        assert peer.queue(*call()) == ""
+        lose_connection(world, peer, after=0)
+
+    world.reactor.time += 0.99 * peers.RECONNECT_SECONDS_MAX
+    assert peer.queue(*call()) == "down"
+
+    world.reactor.time += 0.02 * peers.RECONNECT_SECONDS_MAX
+    assert peer.queue(*call()) == ""
+    lose_connection(world, peer, after=peers.STABLE_SECONDS + 1)
+    world.reactor.time += 1.01 * peers.REFUSE_SECONDS_FIRST
+    assert peer.queue(*call()) == ""
+    lose_connection(world, peer, after=0)
 
 
 def test_the_queue_of_a_connecting_node_is_limited(
