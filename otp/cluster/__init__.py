@@ -27,6 +27,7 @@ jobs          when a scheduled singleton runs
 discovery     the addresses of the other nodes, with `discover`
 moves         why a singleton has moved
 risk          why the lease is at risk or was lost
+time_zones    which jobs the other nodes would run at other moments
 report        the node's release and health, for the board
 reach         the members that the node needs, but is not connected to
 status        judges the whole cluster, for `otp status --cluster`

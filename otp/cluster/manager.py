@@ -24,6 +24,7 @@ from otp.cluster.reach import Reach
 from otp.cluster.report import Reporter
 from otp.cluster.risk import LeaseRisk, size_notes
 from otp.cluster.session import Listener, Session, member_of
+from otp.cluster.time_zones import zone_notes
 from otp.core.cluster import ClusterView, NodeReport
 from otp.core.contained_reactor import contained_callbacks
 from otp.core.containment import contained_calls, critical
@@ -189,12 +190,16 @@ class ClusterManager:
         for address in filter(self.may_start, self._last_claim.wants):
             jobs.update(self._local.scheduled(address))
         runs = self._jobs.claim(jobs, self._board, self._session.id, self._wall_clock())
+        report = self._reporter.current
+        if not self._config.listen:
+            # Anything finer would make each round a change, which wakes all other nodes.
+            report = replace(report, minute=int(self._wall_clock()) // 60)
         return replace(
             self._last_claim,
             runs=runs,
             jobs=self._history.unshared() or {},
             peer_boards=self._routes.peer_boards,
-            report=self._reporter.current,
+            report=report,
         )
 
     def board_received(self, board: Board) -> None:
@@ -513,7 +518,8 @@ class ClusterManager:
         notes = self._risk.notes(self._reactor.now(), time_of_day)
         if self._is_on_kubernetes:
             notes += size_notes(self._board)
-        return [*own_conditions(self.view(), time_of_day), *notes]
+        view = self.view()
+        return [*own_conditions(view, time_of_day), *notes, *zone_notes(self._tree, view)]
 
     def _log(self, text: str, address: str = "") -> None:
         path = self._supervisors.display_path((address,)) if address else self._config.name

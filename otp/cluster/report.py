@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from otp.cluster.time_zones import local_time_jobs
 from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.paths import is_within
 from otp.core.reactor import Reactor
@@ -32,6 +33,7 @@ from otp.core.requests import (
 from otp.core.states import is_down, state_name, state_of
 from otp.core.text import one_line
 from otp.core.tree import FRONT
+from otp.spec.schedule import utc_offsets
 from otp.supervisor.calls import Respond
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.telemetry.durable_health import GetHealth, Health
@@ -160,6 +162,7 @@ class Reporter:
         if releases.running and self._supervisors.releases is not None:
             table = self._supervisors.releases.table
             content = table.known.get(releases.running, table.current).code.content
+        uses_zone = local_time_jobs(self._supervisors.tree)
         return NodeReport(
             is_known=is_complete,
             release=releases.running,
@@ -171,6 +174,7 @@ class Reporter:
             singletons=states,
             overdue=self._overdue(view, states),
             ordinary=tuple(sorted(ordinary)),
+            utc_offsets=utc_offsets(int(facts.now) // 60) if uses_zone else (),
         )
 
     def _overdue(self, view: ClusterView, states: dict[str, str]) -> tuple[str, ...]:

@@ -39,6 +39,10 @@ class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
     doubts: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     """The first few notes of its own `otp status`: in place of "all is well", and beside it."""
+    utc_offsets: tuple[int, ...] = ()
+    """Its time zone, if a singleton's schedule uses that: see `otp.spec.schedule.utc_offsets`."""
+    minute: int = 0
+    """Its clock, in minutes since the epoch, if it has no `listen` and so sends no heartbeats."""
 
 
 class ClusterView(msgspec.Struct, frozen=True):

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from otp.core.messages import Message, NodeLost, NodeUp
 from otp.core.reports import PeerDown, PeerUp, Report
-from otp.core.requests import Certificates
+from otp.core.requests import Certificates, Condition
+from otp.core.text import split_host_port
+from otp.mailroom.network.handshake import is_loopback
+from otp.spec import rules
 
 PROBLEMS_MAX = 8
 """How many different connection problems with a node are reported until it connects."""
@@ -17,6 +20,23 @@ NODES_MAX = 4_096
 """For how many nodes problems are remembered; the oldest are forgotten first."""
 EXPIRED_SECONDS = 60.0
 """How long a node's expired certificate is reported after the last attempt to connect to it."""
+
+
+def loopback_notes(listen: str, bound_to: str, peers: Mapping[str, str]) -> Iterator[Condition]:
+    """Yields a note if `listen` has led to a loopback address, but some `peers` are elsewhere."""
+    if not is_loopback(bound_to):
+        return
+
+    own_host, port = split_host_port(listen)
+    distant = [
+        name
+        for name, address in sorted(peers.items())
+        if address and not rules.is_loopback(address) and split_host_port(address)[0] != own_host
+    ]
+    if distant:
+        text = f"it listens on the loopback address {bound_to}, which {', '.join(distant)} cannot"
+        advice = f"set `listen` to 0.0.0.0:{port} or this machine's IP address, instead of {listen}"
+        yield Condition("loopback_listen", f"{text} reach; {advice}")
 
 
 class ConnectedNodes:

@@ -8,8 +8,9 @@ from __future__ import annotations
 import io
 import os
 import struct
+import time
 from contextlib import suppress
-from datetime import datetime, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from functools import lru_cache
 
 from otp.core.text import did_you_mean, format_value
@@ -51,6 +52,31 @@ def next_run(schedule: str, timezone: str, minute: int) -> int:
         reason = str(error) or "there is no such date"
         raise ValueError(f"{format_value(schedule)} is not a valid schedule: {reason}") from None
     return int(run.timestamp()) // 60
+
+
+@lru_cache(maxsize=1)
+def utc_offsets(minute: int) -> tuple[int, ...]:
+    """Returns the minutes by which the machine's zone is ahead of UTC, in January and in July.
+
+    `minute` gives the year, and makes it read the zone again. It is empty if that fails.
+    """
+    year = time.gmtime(minute * 60).tm_year
+    with suppress(ValueError):
+        offsets = [_zone("").utcoffset(datetime(year, month, 1)) for month in (1, 7)]
+        return tuple(offset // timedelta(minutes=1) for offset in offsets if offset is not None)
+    return ()
+
+
+@lru_cache(maxsize=1024)
+def is_shifted(schedule: str, minutes: int) -> bool:
+    """Returns whether a schedule is due at other moments in a time zone that differs by `minutes`.
+
+    "*/5 * * * *" never is, and "@hourly" only by a part of an hour.
+    """
+    return any(
+        next_run(schedule, "", start + minutes) != next_run(schedule, "", start) + minutes
+        for start in range(0, 7 * 24 * 60, 60)  # each hour of a week
+    )
 
 
 def _zone(name: str) -> tzinfo:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from otp.core.clocks import clock_notes
 from otp.core.cluster import ACTIVE, IDLE, STALE_SHARE, ClusterView, NodeReport
 from otp.core.requests import Condition
 from otp.core.states import STATES
@@ -41,7 +42,7 @@ def unreachable_text(node: str) -> str:
 
 
 def own_conditions(view: ClusterView, now: float) -> Iterator[Condition]:
-    """Yields the problems that other nodes cannot see on the board. `now` is the time of day."""
+    """Yields the problems that only this node can judge. `now` is the time of day."""
     if not view.is_current:
         return
     for node, seconds in sorted(view.unconnected.items()):
@@ -50,6 +51,11 @@ def own_conditions(view: ClusterView, now: float) -> Iterator[Condition]:
             yield Condition("unreachable_member", unreachable_text(node), since=now - seconds)
     if view.dead_etcd:
         yield Condition("etcd_member", dead_etcd_text(", ".join(sorted(view.dead_etcd))))
+    for node, report in view.members.items():
+        # An earlier minute may be from an old report, so only the slower node can tell.
+        minutes = report.minute - now // 60
+        if minutes > 1:
+            yield from clock_notes({node: 60 * minutes})
 
 
 def not_running(

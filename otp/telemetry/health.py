@@ -594,6 +594,9 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "lease": _lease,
     "late_renewal": _condition("late_renewal"),
     "large_record": _condition("large_record"),
+    "clock": _condition("clock"),
+    "time_zone": _condition("time_zone"),
+    "loopback_listen": _condition("loopback_listen"),
     "singleton_down": _singletons_down,
     "singleton_mismatch": _singleton_mismatches,
     "unreachable_member": _condition("unreachable_member"),
@@ -626,6 +629,9 @@ LEVELS: dict[str, Literal["with_alerts", "note"]] = {
     "changed_option": "note",
     "late_renewal": "note",
     "large_record": "note",
+    "clock": "note",
+    "time_zone": "note",
+    "loopback_listen": "note",
 }
 """The kinds that are not always warnings. "with_alerts" is a warning on a node with `alerts`, and
 otherwise a note in place of "all is well". A "note" stands beside "all is well".

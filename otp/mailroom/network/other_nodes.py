@@ -10,6 +10,7 @@ mailroom closes its connections to all other nodes.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
@@ -83,7 +84,6 @@ class OtherNodes:
         self._incoming: dict[str, Endpoint] = {}
         self.find = self._peers.get
         """Returns the `Peer` for messages to the node with this name, or None."""
-        self._heartbeat = encode(Envelope(HEARTBEAT, "", config.node))
         self._heartbeats_started = self._waits_for_node = False
         self._node_replied_at = 0.0
         self._silences: dict[Endpoint, SilenceDetector] = {}  # of connections to other machines
@@ -301,7 +301,9 @@ class OtherNodes:
         now = self._reactor.now()
         if not self._waits_for_node:
             self._waits_for_node = True
-            self._outbox.report(MailroomAlive())
+            # Only heartbeats arrive on an outgoing connection, so no message has delayed them.
+            clocks = {endpoint.node: endpoint.clock_ahead for endpoint in self.outgoing()}
+            self._outbox.report(MailroomAlive(clocks, tuple(self._incoming)))
         self.node_timed_out = now - self._node_replied_at > HEARTBEAT_TIMEOUT_SECONDS
         for endpoint in [*self.outgoing(), *self._incoming.values()]:
             if not endpoint.open:
@@ -319,7 +321,8 @@ class OtherNodes:
 
     def _send_heartbeat(self, endpoint: Endpoint) -> None:
         if not endpoint.channel.waiting:  # queued messages do as well as a heartbeat
-            endpoint.channel.send(self._heartbeat)
+            heartbeat = Envelope(HEARTBEAT, "", self._config.node, ref=int(time.time() * 1000))
+            endpoint.channel.send(encode(heartbeat))
             self._outbox.flush_later(endpoint)
 
     def _check_silence(self, timeout: float) -> None:

@@ -35,6 +35,9 @@ def weights(facts):
         ("changed_tree", "notes", "notes"),
         ("changed_option", "notes", "notes"),
         ("large_record", "notes", "notes"),
+        ("clock", "notes", "notes"),
+        ("time_zone", "notes", "notes"),
+        ("loopback_listen", "notes", "notes"),
     ],
 )
 def test_alerts_turn_a_doubt_into_a_warning(kind, without_alerts, with_alerts):
