@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ballot.cli.command_line import LINUX_PLATFORMS, ConsoleError, needs_linux
 from ballot.cli.node import add_config_option
-from ballot.cluster.embedded import running_clusters
+from ballot.cluster.embedded import running_clusters, with_home
 from ballot.cluster.node import SERVER_FILE
 from ballot.i18n.local_time import time_text
 from ballot.server.backup import back_up, check
@@ -59,7 +59,7 @@ def _config(folder: Path | None, config: Path | None) -> Path:
     """Returns the file of the server's node, or one that shows that this is a cluster."""
     if folder is None and config is not None:
         return config
-    found = running_clusters() if folder is None else [folder.expanduser()]
+    found = running_clusters() if folder is None else [with_home(folder)]
     if len(found) != 1:
         problem = "several servers or clusters are running" if found else "no server is running"
         raise ConsoleError(f"{problem}; specify the server's folder with --dir")

@@ -87,6 +87,10 @@ def lasting_objects() -> Iterator[None]:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the command and returns its exit code."""
+    if None in (sys.stdin, sys.stdout, sys.stderr):
+        from otp.core.system.descriptors import open_standard_streams
+
+        open_standard_streams()
     if isinstance(sys.stdout, TextIOWrapper):
         codecs.register_error("ballot", _escaped)
         sys.stdout.reconfigure(errors="ballot")
@@ -115,6 +119,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_FAILURE
     except KeyboardInterrupt:
         return _fail("interrupted; all processes were stopped", EXIT_FAILURE)
+    except UnicodeEncodeError as error:
+        from otp.core.system.file_systems import not_utf8
+
+        return _fail(not_utf8(error.object), EXIT_FAILURE)
     except Exception as error:
         failed = _exit_code(error)
         if failed is None:

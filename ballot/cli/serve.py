@@ -13,7 +13,7 @@ from pathlib import Path
 from shlex import quote
 
 from ballot.cli.command_line import ConsoleError
-from ballot.cluster.embedded import running_clusters
+from ballot.cluster.embedded import running_clusters, with_home
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node, site_addresses
 from ballot.cluster.sites import installed
 from ballot.installation import SERVER_BACKUP_NOTE
@@ -64,7 +64,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 def _run(arguments: argparse.Namespace) -> int:
     if not installed():
         raise ConsoleError("a server needs the `web` extra: pip install '.[web]'")
-    folder = arguments.dir.expanduser().resolve()
+    folder = with_home(arguments.dir).resolve()
     try:
         _serve(folder, arguments)
     except OSError as error:

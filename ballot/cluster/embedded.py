@@ -48,6 +48,7 @@ from ballot.cluster.sites import Sites
 from ballot.cluster.topology import DATA_CENTRES, EMBEDDED_MIN, embedded_members, parse_node
 from ballot.requests import HOST
 from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
+from otp.core.system.file_systems import MissingFeature, lock_file
 from otp.core.system.files import PUBLIC, make_folder, write_file
 
 BASE_PORT = 7400
@@ -167,8 +168,8 @@ class Cluster:
         self.nodes = list(embedded_members(nodes).nodes)
         self.base_port = base_port
         self.id = secrets.token_hex(4)
-        self._runs = run_dir or default_run_dir()
-        self._ram = data_dir or RAM / f"ballot-{os.getuid()}"
+        self._runs = (run_dir or default_run_dir()).absolute()  # the nodes run in another folder
+        self._ram = (data_dir or RAM / f"ballot-{os.getuid()}").absolute()
         self._live = live
         self.public_urls = public_urls(public_url) if public_url else {}
         self._web = web
@@ -337,9 +338,11 @@ class Cluster:
             self._created += [path, unlocked]
             lock = os.open(unlocked / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             self._locks.append(lock)
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            lock_file(lock, path)
             os.write(lock, LOCK_TEXT)
             unlocked.rename(path)
+        except MissingFeature as error:
+            raise ClusterError(str(error)) from error
         except OSError as error:
             raise ClusterError(f"{path}: {error.strerror}; choose another folder") from error
         return path
@@ -386,7 +389,9 @@ class Cluster:
         lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         self._locks.append(lock)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock, path / LOCK)
+        except MissingFeature as error:
+            raise ClusterError(str(error)) from error
         except BlockingIOError:
             raise ClusterError(
                 f"{path}: another cluster is using this folder; stop that cluster first"
@@ -499,7 +504,10 @@ def _nothing_runs(run_dir: Path | None) -> str:
 
 def running_clusters(run_dir: Path | None = None) -> list[Path]:
     """Returns the folders of all running clusters of this user: see `find_cluster`."""
-    runs = run_dir or default_run_dir()
+    try:
+        runs = run_dir or default_run_dir()
+    except ClusterError:  # a user without a home must name the folder
+        return []
     return [path for path in (runs, *sorted(runs.glob("*"))) if _is_locked(path)]
 
 
@@ -531,8 +539,18 @@ def _is_locked(run: Path) -> bool:
 
 def default_run_dir(kind: str = "runs") -> Path:
     """Folder on disk for the clusters of this user. Those of demos have another one."""
-    base = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
+    base = os.environ.get("XDG_STATE_HOME") or with_home(Path("~/.local/state"))
     return Path(base) / "ballot" / kind
+
+
+def with_home(path: Path) -> Path:
+    """Replaces a leading `~`. Raises ClusterError if that user has no home folder."""
+    try:
+        return path.expanduser()
+    except RuntimeError:
+        raise ClusterError(
+            f"cannot find {path}, since the user has no home folder; set HOME to a folder on a disk"
+        ) from None
 
 
 def delete_abandoned_runs(parent: Path) -> None:

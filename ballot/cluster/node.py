@@ -12,7 +12,6 @@ listed address.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import secrets
@@ -40,6 +39,7 @@ from otp.copies.copy_requests import ClusterNodes
 from otp.copies.disks import is_on_disk
 from otp.copies.records import CoordinationError, Records
 from otp.core import tcp
+from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
 from otp.telemetry.certificates import expiry_text
 
@@ -424,9 +424,10 @@ def _lock(file: NodeFile) -> int:
     So the copies are never saved while the node runs: later, they would be older than what the node
     has promised. Raises ClusterError.
     """
-    lock = os.open(Path(file.disk_dir, f"{file.name}.lock"), os.O_RDWR | os.O_CREAT, 0o600)
+    path = Path(file.disk_dir, f"{file.name}.lock")
+    lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(lock, path)
     except BlockingIOError:
         os.close(lock)
         raise ClusterError(f"{file.name} is running, or is being saved: stop it first") from None

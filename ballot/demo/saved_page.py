@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 from ballot.cluster.embedded import default_run_dir
+from ballot.cluster.node import ClusterError
 from ballot.report.html import PackageMissing
 from ballot.report.result_page import ResultPage, render
 from otp.core.system.files import PUBLIC, make_folder, replacing, write_output
@@ -20,9 +21,9 @@ class PageError(Exception):
 
 def save_page(page: ResultPage, name: str, file: Path | None = None) -> Path:
     """Writes the page to `file`, or to the folder for the results of demos. Raises PageError."""
-    folder = default_run_dir("results")
-    target = (file or folder / f"{file_name(name)}.html").absolute()
     try:
+        target = (file or default_run_dir("results") / f"{file_name(name)}.html").absolute()
+        folder = target.parent
         html = render(page)
         if file is None:
             make_folder(folder, parents_mode=0o777)
@@ -31,7 +32,7 @@ def save_page(page: ResultPage, name: str, file: Path | None = None) -> Path:
             pages = sorted(folder.glob("*.html"), key=lambda path: path.stat().st_mtime)
             for old in pages[:-PAGES_MAX]:
                 old.unlink(missing_ok=True)
-    except PackageMissing as error:
+    except (ClusterError, PackageMissing) as error:
         raise PageError(str(error)) from None
     except OSError as error:
         raise PageError(f"{target}: {error.strerror}") from None

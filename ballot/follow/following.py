@@ -5,7 +5,6 @@ A file has the changes that are done. One program uses it at a time.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 import time
@@ -18,6 +17,7 @@ import msgspec
 from ballot.follow.site_client import OVER, SiteClient, Unavailable
 from ballot.report.names import printable
 from ballot.web.base.api_types import HistoryChange
+from otp.core.system.file_systems import lock_file
 from otp.core.system.files import PUBLIC, replacing
 
 RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX = 1.0, 600.0
@@ -100,7 +100,7 @@ def opened(path: Path, key: str) -> Iterator[StateFile]:
         raise StateError(f"{path}: {error.strerror}") from None
     with open(lock, "rb"):
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock, name)
         except BlockingIOError:
             text = "another `ballot follow` is using this file; give each one its own --state"
             raise StateError(f"{path}: {text}") from None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import sys
 import time
@@ -12,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -30,6 +30,7 @@ from ballot.office.mail.mailings import write_recorded
 from ballot.office.mail.smtp import MailSender
 from ballot.office.mail.to_officers import write_request_mails
 from ballot.office.member_changes import settle, with_paper_ballot
+from otp.core.system.file_systems import MissingFeature, lock_file
 
 WATCH_SECONDS = 5.0
 FORGET_SECONDS = 3600.0
@@ -128,7 +129,8 @@ async def run_office(
     machine. Without a `sender`, mails wait in the store.
     """
     problems, forgotten_at = dict[str, str](), -inf
-    lock = os.open(store.file.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock_path = store.file.with_suffix(".lock")
+    lock = os.open(lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     async def watch(now: int) -> float:
         nonlocal problems
@@ -149,7 +151,7 @@ async def run_office(
         return FORGET_SECONDS
 
     work = (watch, forget, sender.step) if sender else (watch, forget)
-    steps = [partial(_guarded, lock, each) for each in work]
+    steps = [partial(_guarded, lock, lock_path, each) for each in work]
     try:
         await asyncio.gather(*map(loops.start, steps))
     finally:
@@ -158,17 +160,17 @@ async def run_office(
             await sender.aclose()
 
 
-async def _guarded(lock: int, step: LoopStep, now: int) -> float | None:
+async def _guarded(lock: int, lock_path: Path, step: LoopStep, now: int) -> float | None:
     """Takes a step, unless another site has the store: people would get each mail twice.
 
     After a problem such as a full disk, the loop goes on later.
     """
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(lock, lock_path)
         return await step(now)
     except BlockingIOError:
         return WATCH_SECONDS
-    except OfficeError as error:
+    except (MissingFeature, OfficeError) as error:
         _report(str(error))
     except Exception:  # an error in one kind of work must not stop the others
         traceback.print_exc()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import getpass
 import os
 import shutil
@@ -16,6 +15,7 @@ from pathlib import Path
 from shlex import quote
 from typing import BinaryIO, Final
 
+from ballot.cluster.embedded import LOCK
 from ballot.cluster.node import SERVER_FILE, ClusterError, NodeFile, load_node
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
@@ -29,6 +29,7 @@ from ballot.server.folder import check_place
 from ballot.server.service import as_service_user
 from otp.copies.records import CoordinationError
 from otp.copies.store import StoreError, StoreFull
+from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, replacing, sync
 
 PASSPHRASE_BYTES_MAX: Final = 4_096
@@ -70,7 +71,7 @@ def _alone_in(folder: Path, problem: str) -> Iterator[None]:
     lock = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
     try:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock, folder / LOCK)
         except BlockingIOError:
             raise ClusterError(problem) from None
         yield
@@ -139,7 +140,7 @@ def _locked(path: Path) -> Iterator[int]:
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with open(file, "wb") as out:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file, path)
             if not os.path.samestat(os.fstat(file), path.stat()):  # the other one has just ended
                 raise BlockingIOError
         except (BlockingIOError, FileNotFoundError):

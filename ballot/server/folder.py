@@ -5,7 +5,6 @@ The file of the node is written last. So a first start that was interrupted begi
 
 from __future__ import annotations
 
-import fcntl
 import os
 import secrets
 import shutil
@@ -29,6 +28,7 @@ from ballot.cluster.node import (
 )
 from ballot.server.options import Fields, ServerOptions, changed_fields, first_fields
 from otp.copies.disks import is_on_disk
+from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
 
 MAIL_FILE: Final = "mail.env"
@@ -115,7 +115,7 @@ def _lock(folder: Path) -> int:
     lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     deadline = time.monotonic() + LOCK_SECONDS_MAX
     try:
-        while not _takes(lock):
+        while not _takes(lock, folder):
             if time.monotonic() >= deadline:
                 raise ClusterError(
                     f"{folder} is in use: its server is already running; stop it first"
@@ -130,9 +130,9 @@ def _lock(folder: Path) -> int:
     return lock
 
 
-def _takes(lock: int) -> bool:
+def _takes(lock: int, folder: Path) -> bool:
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(lock, folder / LOCK)
     except BlockingIOError:
         return False
     return True
@@ -169,14 +169,14 @@ def make_socket_dir(file: NodeFile) -> None:
 
 def announce(folder: Path) -> bool:
     """Lets the other commands of this user find the folder. Returns whether that is possible."""
-    link = default_run_dir() / _short_name(folder)
     try:
+        link = default_run_dir() / _short_name(folder)
         link.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         for old in link.parent.glob("server-*"):
             if not old.exists():  # its folder is gone
                 old.unlink(missing_ok=True)
         with suppress(FileExistsError):
             link.symlink_to(folder)
-    except OSError:
+    except (ClusterError, OSError):
         return False
     return True

@@ -30,6 +30,7 @@ from otp.core.frames import NodeConfig
 from otp.core.paths import is_in_any
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import AlertResult, AlertRound
+from otp.core.system.descriptors import is_readable, wait_for
 from otp.core.system.linux import become_subreaper, set_process_name
 from otp.core.text import one_line
 from otp.core.tree import AlertConfig
@@ -37,8 +38,6 @@ from otp.supervisor.state_file import StateFile
 
 LINE_CHARS_MAX = 900
 """Mail servers may refuse longer lines."""
-POLL_SECONDS_MAX = 3600.0
-"""`poll` rejects a timeout of some weeks."""
 
 
 def problems_of(found: Status) -> dict[str, str]:
@@ -157,27 +156,17 @@ def _receive(node: socket.socket) -> bytes:
         return b""
 
 
-def _happens(node: socket.socket, event: int, until: float = 0.0) -> bool:
-    """Waits for an event, or for the node to hang up."""
-    poll = select.poll()
-    poll.register(node, event)
-    while not poll.poll(1000 * min(max(0.0, until - time.monotonic()), POLL_SECONDS_MAX)):
-        if time.monotonic() >= until:
-            return False
-    return True
-
-
 def _watch(node: socket.socket, alerts: Alerts, run_dir: str, every: float) -> None:
     """Checks the node until it is gone. Each further message from it asks for a test."""
     due = time.monotonic()
     while True:
-        is_test = _happens(node, select.POLLIN, due)
+        is_test = is_readable(node.fileno(), due - time.monotonic())
         if is_test and not _receive(node):
             return
         now = time.monotonic()
         due = now + every
         found = check(run_dir)
-        if _happens(node, select.POLLHUP):
+        if wait_for(node.fileno(), select.POLLHUP):
             return
         _send(node, alerts.act(found, now, is_test=is_test))
 

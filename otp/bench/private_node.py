@@ -7,7 +7,6 @@ other nodes, no metrics, no dashboard and no alarm.
 from __future__ import annotations
 
 import os
-import select
 import socket
 import subprocess
 import time
@@ -25,6 +24,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import RUNS_DIR
 from otp.core import marker
 from otp.core.system import linux, notify
+from otp.core.system.descriptors import is_readable
 from otp.core.system.typed_paths import absolute
 from otp.spec.code_path import worker_folders
 from otp.spec.tree import LogOptions, NodeOptions, Supervisor
@@ -127,11 +127,10 @@ class PrivateNode:
 def _wait(process: subprocess.Popen[bytes], deadline: float, may_wait: Callable[[], bool]) -> None:
     if process.poll() is not None:
         return
-    pidfd, poll = linux.open_pidfd(process.pid), select.poll()
+    pidfd = linux.open_pidfd(process.pid)
     try:
-        poll.register(pidfd, select.POLLIN)
         while process.poll() is None and time.monotonic() < deadline and may_wait():
-            poll.poll(TICK_SECONDS * 1000)
+            is_readable(pidfd, TICK_SECONDS)
     finally:
         os.close(pidfd)
 

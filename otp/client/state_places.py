@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from otp.client import systemd_unit
 from otp.client.other_user import find_account
+from otp.core.errors import OtpError
 from otp.supervisor.state_file import state_folder
 
 SYSTEM_STATE = "/var/lib"
@@ -29,7 +30,11 @@ class Place(NamedTuple):
 def places() -> list[Place]:
     """Returns the folder of a node that starts here, and those of the installed services."""
     found = [Place(state_folder(os.environ))]
-    for folder in (systemd_unit.user_folder(), systemd_unit.SYSTEM_FOLDER):
+    folders = [systemd_unit.SYSTEM_FOLDER]
+    with suppress(OtpError):  # a user without a home has no services
+        folders.insert(0, systemd_unit.user_folder())
+
+    for folder in folders:
         for unit, _ in systemd_unit.installed_units(folder):
             settings = [*_settings(unit)]
             runs_node = any(key == "ExecStart" and "otp run" in value for key, value in settings)

@@ -177,8 +177,11 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def user_folder() -> Path:
-    """Returns the folder with the units of the current user."""
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config", "systemd", "user")
+    """Returns the folder with the units of the current user. Raises OtpError without a home."""
+    try:
+        return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config", "systemd", "user")
+    except RuntimeError:
+        raise OtpError("this user has no home folder for its services; set HOME") from None
 
 
 def installed_units(folder: Path) -> Iterator[tuple[Path, dict[str, str]]]:

@@ -18,7 +18,7 @@ import traceback
 
 from otp.core.system import kill_switch
 from otp.core.system.call_timer import DeadlineTimer
-from otp.core.system.kill_switch import is_readable
+from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import die_with_parent, kill_quietly, open_pidfd
 from otp.core.transport import receive_fds
 

@@ -29,7 +29,7 @@ from otp.cluster.rule import HAND_OVER_SECONDS_MAX, LeaseLost, Refused, Rule
 from otp.cluster.store import BoardStore
 from otp.cluster.turns import RENEW
 from otp.copies.records import CoordinationError
-from otp.core.system.kill_switch import is_readable
+from otp.core.system.descriptors import POLL_SECONDS_MAX, is_readable, is_writable
 from otp.core.system.linux import set_process_name
 from otp.core.transport import FrameSocket
 
@@ -57,12 +57,10 @@ class _Node:
         self._decoder = msgspec.json.Decoder(ToHolder)
 
     def send(self, message: ToNode) -> None:
-        writable = select.poll()
-        writable.register(self.fd, select.POLLOUT)
         with suppress(EOFError):  # the node's last message may still be unread
             self._channel.send(msgspec.json.encode(message))
             while not self._channel.flush():
-                writable.poll()
+                is_writable(self.fd, ROUND_SECONDS_MAX)
 
     def receive(self) -> ToHolder:
         while not self.unread:
@@ -172,7 +170,7 @@ class LeaseHolder:
             if document.watch_fd is not None:
                 events.register(document.watch_fd, select.POLLIN)
         while not self._node.unread and (seconds := until - now()) > 0:
-            for fd, _ in events.poll(seconds * 1000):
+            for fd, _ in events.poll(1000 * min(seconds, POLL_SECONDS_MAX)):
                 if fd == self._node.fd or document.take_notifications():
                     return
 

@@ -20,8 +20,9 @@ from otp.cluster.rule import HAND_OVER_SECONDS_MAX, KILL, STOP
 from otp.core.containment import critical
 from otp.core.frames import NodeConfig
 from otp.core.reactor import Reactor, Timer
+from otp.core.system.descriptors import is_readable
 from otp.core.system.frozen import python_command
-from otp.core.system.kill_switch import KillSwitch, is_readable
+from otp.core.system.kill_switch import KillSwitch
 from otp.core.transport import FrameSocket
 
 LEAVE_SECONDS_MAX: Final = 1.0
@@ -129,7 +130,7 @@ class Session:
             is_holder = self.board.is_holder(self.id)
             end = now() + (HAND_OVER_SECONDS_MAX if is_holder else LEAVE_SECONDS_MAX)
             with suppress(EOFError):
-                while is_readable(channel.fileno(), max(0, end - now())):
+                while is_readable(channel.fileno(), end - now()):
                     channel.receive()
         self._disconnect()
 

@@ -22,6 +22,7 @@ from otp.copies.log_user import ErrorMessages
 from otp.copies.records import CoordinationError
 from otp.copies.store_timeout import StoreTimeout, reply_seconds_max
 from otp.core.system import extras
+from otp.core.system.descriptors import SOCKET_SECONDS_MAX
 from otp.core.tree import ClusterConfig
 from otp.spec.etcd import EtcdOptions
 
@@ -170,6 +171,6 @@ def _open_etcd(options: EtcdOptions, root: str, timeout: StoreTimeout, lease: fl
         options,
         # Durable children use ROOT/PATH, and no path has an "@". So renewals do not wake them.
         prefix=f"{options.prefix.strip('/')}/{root}/@cluster",
-        connect_timeout=min(options.connect_timeout, REQUEST_SHARE * lease),
+        connect_timeout=min(options.connect_timeout, REQUEST_SHARE * lease, SOCKET_SECONDS_MAX),
     )
     return EtcdDocument(options, _ERROR_MESSAGES, timeout)

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import re
 import secrets
-import select
 import threading
 import time
 from base64 import b64decode, b64encode
@@ -37,6 +36,7 @@ from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.record_queue import RACES_MAX, Outcome, Stored, Swap, Transaction
 from otp.copies.records import CoordinationError, RemoteRecords
 from otp.copies.store_timeout import StoreTimeout, reply_seconds_max
+from otp.core.system.descriptors import SOCKET_SECONDS_MAX, is_readable
 from otp.replication.messages import Record
 from otp.spec.etcd import EtcdOptions, split_endpoint
 
@@ -346,9 +346,7 @@ class EtcdRecords(RemoteRecords):
         if self._has_failed:
             return False
 
-        events = select.poll()
-        events.register(watch.raw.fileno(), select.POLLIN)
-        if events.poll(0):
+        if is_readable(watch.raw.fileno()):
             return False
         if time.monotonic() - self._alive_at < ALIVE_SECONDS:
             return True
@@ -575,7 +573,10 @@ def connect(
 ) -> Etcd3Client:
     """Returns a client for one member. It connects at the first request."""
     scheme, host, port = split_endpoint(endpoint)
-    timeouts: Any = (options.connect_timeout, options.request_timeout)
+    timeouts: Any = (
+        min(options.connect_timeout, SOCKET_SECONDS_MAX),
+        min(options.request_timeout, SOCKET_SECONDS_MAX),
+    )
     client = Etcd3Client(
         host,
         port,

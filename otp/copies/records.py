@@ -33,6 +33,7 @@ from otp.copies.copy_requests import Changes, ClusterNodes
 from otp.copies.disks import refused_file_system
 from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.record_queue import Outcome, Transaction, with_next_incarnation
+from otp.core.system.file_systems import REMEDY, MissingFeature, needing
 from otp.core.system.files import sync
 from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record
 
@@ -57,7 +58,9 @@ COMMIT;
 _PROBLEMS: Final[dict[int, tuple[str, str]]] = {
     sqlite3.SQLITE_BUSY: (
         f"another process has locked the file for {LOCK_WAIT_S:g} s",
-        "find that process (`fuser` on the path) and resume or stop it",
+        # SQLite reports ENOLCK with the same code.
+        "find that process (`fuser` on the path) and resume or stop it. If there is none, the file "
+        f"system has no locks: {REMEDY}",
     ),
     sqlite3.SQLITE_READONLY: ("no write permission", "give this user write permission"),
     sqlite3.SQLITE_CANTOPEN: (
@@ -349,7 +352,8 @@ class SqliteRecords(Records):
         try:
             with closing(self._connect(temporary)) as db:
                 db.executescript(_TABLES)
-            with suppress(FileExistsError):  # another process was faster
+            # Unlike a rename, a link fails if another process was faster.
+            with suppress(FileExistsError), needing("hard links", self.path):
                 os.link(temporary, self.path)
         finally:
             Path(temporary).unlink(missing_ok=True)
@@ -416,6 +420,8 @@ class SqliteRecords(Records):
             if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
                 raise self._damaged(problem, remedy) from error
             raise CoordinationError(self.path, problem, remedy) from error
+        except MissingFeature as error:
+            raise CoordinationError(self.path, error.strerror, REMEDY) from error
         except OSError as error:
             _, remedy = self._problem_and_remedy(sqlite3.SQLITE_CANTOPEN)
             raise CoordinationError(self.path, f"{error.strerror}", remedy) from error

@@ -48,6 +48,7 @@ from otp.copies.store_format import (
     unpack,
 )
 from otp.core.system import files
+from otp.core.system.file_systems import REMEDY, MissingFeature, needing
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, EntryId, follows, intact
@@ -475,7 +476,11 @@ class Store:
 
     def _locked(self, lock: int, how: int) -> int:
         try:
-            fcntl.flock(lock, how | fcntl.LOCK_NB)
+            with needing("file locks", self._data):
+                fcntl.flock(lock, how | fcntl.LOCK_NB)
+        except MissingFeature as error:
+            os.close(lock)
+            raise StoreError(self.path, error.strerror, REMEDY) from error
         except BlockingIOError:
             os.close(lock)
             raise StoreBusy(

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from otp.core.system.descriptors import SOCKET_SECONDS_MAX
 from otp.spec.etcd import EtcdOptions
 
 RECENT_REQUESTS: Final = 20
@@ -29,7 +30,7 @@ class StoreTimeout:
     """
 
     def __init__(self, first: float, limit: float, *, dead_servers: int = 0) -> None:
-        self.first = first
+        self.first = min(first, SOCKET_SECONDS_MAX)
         self.limit = limit
         self.pause_limit = math.inf
         self.deadline = -math.inf

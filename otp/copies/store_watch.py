@@ -7,12 +7,13 @@ for a while after each write.
 
 from __future__ import annotations
 
+import math
 import os
-import select
 import threading
 from collections.abc import Callable
 from typing import Final
 
+from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import libc
 
 FIRST_SECONDS: Final = 0.005
@@ -74,9 +75,7 @@ class StoreWatch:
         return True
 
     def _wait(self) -> None:
-        poller = select.poll()
-        poller.register(self._fd, select.POLLIN)
-        poller.poll()
+        is_readable(self._fd, math.inf)
         if not self._is_closed:
             self._wake()
 

@@ -11,7 +11,6 @@ data. Everything else means that files were lost.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 import time
@@ -26,6 +25,7 @@ from otp.copies.copy_requests import Bookmark
 from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
 from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
+from otp.core.system.file_systems import REMEDY, MissingFeature, lock_file
 from otp.core.system.files import PUBLIC, sync, write_file
 from otp.core.tree import DurableConfig
 
@@ -153,6 +153,8 @@ def refusing_os_errors(config: DurableConfig) -> Iterator[None]:
     """Ends the process with one line if the folder cannot be used."""
     try:
         yield
+    except MissingFeature as error:
+        refuse(config, error.strerror, REMEDY)
     except OSError as error:
         remedy = "check the permissions and the free space, or choose another `dir`"
         refuse(config, error.strerror or str(error), remedy)
@@ -205,7 +207,7 @@ def _lock(config: DurableConfig, pause: Callable[[float], object]) -> None:
     lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     while True:
         try:
-            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return lock_file(lock, path)
         except BlockingIOError:
             if time.monotonic() >= deadline:
                 remedy = (

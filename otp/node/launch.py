@@ -14,6 +14,7 @@ import socket
 import sys
 from typing import NoReturn
 
+from otp.core.system.descriptors import close_inherited, open_standard_streams
 from otp.core.system.linux import protect_from_oom, raise_open_files, rename_module
 from otp.core.system.notify import VARIABLE
 from otp.worker import process_end
@@ -22,6 +23,7 @@ from otp.zygote.zygote import Zygote
 
 def main() -> None:
     """Forks the zygote, then runs the node in this process."""
+    open_standard_streams()
     ours, theirs = socket.socketpair()
     gc.freeze()  # or the garbage collectors of both would search, and so copy, all these modules
     pid = os.fork()
@@ -45,9 +47,7 @@ def _run_zygote(connection: socket.socket) -> NoReturn:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     os.setpgid(0, 0)
 
-    fd = connection.fileno()
-    os.closerange(3, fd)
-    os.closerange(fd + 1, os.sysconf("SC_OPEN_MAX"))
+    close_inherited(keep=connection.fileno())
     null = os.open(os.devnull, os.O_RDONLY)
     os.dup2(null, 0)
     os.close(null)

@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from otp.core.release import Code, CodeError, Project, is_within, moved
+from otp.core.system.file_systems import escaped, not_utf8
 from otp.releases import inputs, packages, store
 from otp.releases.permissions import Barrier, barriers
 from otp.releases.scan import Scan, plugins_in
@@ -65,6 +66,8 @@ def locate(project: Project, folder: str = "") -> Code:
             f"there is no release folder {folder or link}; create it, or check the path"
         )
     folder = os.path.realpath(folder or link) if link else ""
+    if escaped(folder) != folder:
+        raise CodeError(not_utf8(folder))
     links = {link: folder} if link else {}
     python = moved(project.python, link, folder)  # its own link leads out of its environment
     if python and not (os.path.isfile(python) and os.access(python, os.X_OK)):

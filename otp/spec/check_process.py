@@ -25,6 +25,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from otp.core import importer
 from otp.core.errors import StartError
 from otp.core.system import interpreter_check, linux
+from otp.core.system.descriptors import is_readable, open_standard_streams
 from otp.core.text import format_value
 
 EXIT_SECONDS_MAX = 2.0
@@ -62,6 +63,7 @@ def run(
     """
     if os.name != "posix":
         raise NoAnswer("this system cannot import the code as a node does: check the tree on Linux")
+    open_standard_streams()
     ours, theirs = Pipe()
     with ours:
         with theirs:
@@ -102,7 +104,7 @@ def _exchange(
     module = "otp"
     has_started = False
     try:
-        while connection.poll(max(0, began + seconds - time.monotonic())):
+        while is_readable(connection.fileno(), began + seconds - time.monotonic()):
             frame = connection.recv_bytes()
             if frame.startswith(interpreter_check.REFUSAL):
                 raise WrongPython(os.fsdecode(frame.removeprefix(interpreter_check.REFUSAL)))

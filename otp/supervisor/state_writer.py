@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import select
 import threading
 import time
 from collections.abc import Callable
@@ -13,6 +12,7 @@ import msgspec
 
 from otp.core.containment import Contained, contained
 from otp.core.reactor import Descriptor, Reactor
+from otp.core.system.descriptors import is_readable
 from otp.core.system.folder_writes import watched
 
 SAVE_SECONDS_MAX = 30.0
@@ -65,9 +65,7 @@ class StateWriter:
     def finish(self) -> None:
         """Waits for the remaining writes, after the event loop has ended. Calls no waiters."""
         deadline = time.monotonic() + FINISH_SECONDS_MAX
-        poll = select.poll()
-        poll.register(self._done, select.POLLIN)
-        while self._running is not None and poll.poll(max(0, deadline - time.monotonic()) * 1000):
+        while self._running is not None and is_readable(self._done, deadline - time.monotonic()):
             self._running.waiters.clear()
             self._ended()
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import gc
 import os
-import select
 import socket
 import sys
 import threading
@@ -22,6 +21,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 
 from otp.client.tasks import CallThread
+from otp.core.system.descriptors import is_writable
 
 UNREAD_SECONDS_MAX = 10.0
 """How long a deadlock must last. A thread that was just woken still looks as if it were waiting."""
@@ -61,9 +61,8 @@ class Stream:
         if self.connection is None:
             return
         with suppress(OSError, ValueError):  # the worker has exited, or a reader has just left
-            poll = select.poll()
-            poll.register(self.connection, select.POLLOUT)
-            if poll.poll(0):  # a worker that never waits never reads these bytes
+            # A worker that never waits never reads these bytes.
+            if is_writable(self.connection.fileno()):
                 self.connection.send(b"?", socket.MSG_NOSIGNAL)
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
-import select
 import socket
 import time
 from collections import deque
@@ -22,6 +21,7 @@ import msgspec
 
 from otp.core.large import F_ADD_SEALS, SEALS
 from otp.core.reactor import Callback, Reactor, Timer
+from otp.core.system.descriptors import is_writable
 from otp.core.system.linux import create_memory_file
 from otp.telemetry.log_format import Stream, short_path
 
@@ -221,9 +221,7 @@ class LogDaemon:
                     self._send_line(self._queue[0])
                 except BlockingIOError:
                     assert self._socket is not None, "it is full"
-                    poll = select.poll()
-                    poll.register(self._socket, select.POLLOUT)
-                    poll.poll(int(remaining * 1000) + 1)
+                    is_writable(self._socket.fileno(), remaining)
         self.lost += sum(block.lines.count(b"\n", block.start) for block in self._queue)
         if self.lost:
             self._report(f"{self.lost} lines for {self._name} were lost")

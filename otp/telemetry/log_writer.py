@@ -14,8 +14,8 @@ from collections.abc import Callable
 from otp.core import phrases
 from otp.core.frames import Control, DiskStalled, LinesDropped, LoggerProblem
 from otp.core.reactor import Descriptor, Reactor, Timer
+from otp.core.system.descriptors import is_readable
 from otp.core.system.folder_writes import PATIENCE_SECONDS, STALL_SECONDS, STALLED
-from otp.core.system.kill_switch import is_readable
 
 BUFFER_BYTES = 32 * 1024 * 1024
 """Beyond so many unwritten bytes, programs wait, or their lines are dropped."""

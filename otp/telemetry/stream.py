@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import socket
 import stat
 from collections import deque
@@ -19,6 +18,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from otp.core.reactor import Callback, Descriptor, Reactor
+from otp.core.system.descriptors import is_writable
 
 QUEUE_BYTES_MAX = 256 * 1024
 """Queued output for a slow reader."""
@@ -121,9 +121,7 @@ class NonBlockingStream:
         deadline = self._reactor.now() + seconds
         self.flush()
         while self._queue and (remaining := deadline - self._reactor.now()) > 0:
-            poll = select.poll()
-            poll.register(self._source.fileno(), select.POLLOUT)
-            poll.poll(int(remaining * 1000) + 1)
+            is_writable(self._source.fileno(), remaining)
             self.flush()
 
 
@@ -161,8 +159,6 @@ def _open(fd: int) -> _Output:
 
 
 def _write_shared(fd: int, data: bytes) -> int:
-    poll = select.poll()
-    poll.register(fd, select.POLLOUT)
-    if not poll.poll(0):
+    if not is_writable(fd):
         raise BlockingIOError
     return os.write(fd, data[:SHARED_BYTES_MAX])

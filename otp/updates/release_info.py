@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
+from otp.core.system.file_systems import escaped
 from otp.core.tree import WireSupervisor
 from otp.supervisor.calls import Respond
 from otp.supervisor.releases.manager import OnDisk, ReleaseManager
@@ -55,7 +56,7 @@ def describe_releases(
         for release in (*table.active, *table.history[-1:])
         if release.modules and release.code.file and not os.path.exists(release.code.file)
     }
-    info = replace(info, mixed=others, link_target=target, lost=tuple(sorted(lost)))
+    info = replace(info, mixed=others, link_target=escaped(target), lost=tuple(sorted(lost)))
     has_workers = any(release.modules for release in table.active)
 
     def compared(found: OnDisk) -> None:

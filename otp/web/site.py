@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import hmac
+import math
 import re
-import select
 import socket
 import threading
 import time
@@ -28,6 +28,7 @@ from otp.client.control.usage import Sampler, last_error, last_lines, sample, sn
 from otp.client.control_connection import ControlConnection
 from otp.client.tasks import error_line, print_error
 from otp.core.errors import OtpError
+from otp.core.system.descriptors import is_readable
 from otp.core.tree import DashboardConfig
 from otp.web import pages
 from otp.web.hosting import (
@@ -273,9 +274,7 @@ def run(config: DashboardConfig, listener: socket.socket, node: socket.socket) -
 
     def wait_for_exit() -> None:
         try:
-            closed = select.poll()
-            closed.register(node, select.POLLIN)  # the node sends nothing
-            closed.poll()
+            is_readable(node.fileno(), math.inf)  # the node sends nothing
         finally:  # without this thread, the site would outlive its node
             server.should_exit = True
 

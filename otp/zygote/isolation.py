@@ -23,6 +23,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from otp.core.system.descriptors import close_inherited
 from otp.core.system.linux import libc, open_pidfd, set_parent_death_signal, zygote_command
 
 VARIABLE: Final = "OTP_ZYGOTE_PROC"
@@ -153,7 +154,7 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     # Otherwise the connection to the node would stay open after the zygote has closed it.
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    close_inherited()
     _, status = os.waitpid(pid, 0)
     os._exit(abs(os.waitstatus_to_exitcode(status)))
 

@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
-import select
 import sys
 import warnings
 from collections.abc import Iterator, Mapping
@@ -24,6 +23,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from otp.core.after_import import AfterImport
+from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
 from otp.zygote.known_libraries import LIBRARIES, ForkHooks, Library, requested_threads
 
@@ -141,9 +141,7 @@ def threads_remain() -> bool:
     if pid == 0:
         os._exit(0)
     pidfd = open_pidfd(pid)
-    exited = select.poll()
-    exited.register(pidfd, select.POLLIN)
-    if not exited.poll(FORK_SECONDS_MAX * 1000):
+    if not is_readable(pidfd, FORK_SECONDS_MAX):
         kill_quietly(pid)  # a deadlock
     os.close(pidfd)
     status = os.waitpid(pid, 0)[1]

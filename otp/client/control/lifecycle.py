@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import select
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -45,6 +44,7 @@ from otp.core.requests import (
     UpdateCode,
 )
 from otp.core.states import is_off_on_purpose, should_run, state_name
+from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import open_pidfd
 from otp.core.tree import is_forgotten
 from otp.spec.diff import spec_at
@@ -109,9 +109,7 @@ class Lifecycle:
         except Disconnected:
             pass  # the node exited before it could reply
         finally:
-            poll = select.poll()
-            poll.register(pidfd, select.POLLIN)
-            poll.poll(max(0.0, self._seconds_left()) * 1000)
+            is_readable(pidfd, self._seconds_left())
             os.close(pidfd)
         return pid
 

@@ -22,12 +22,12 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import select
 import signal
 import socket
 import struct
 from typing import NamedTuple
 
+from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import is_exiting, open_pidfd
 
 TRIPWIRE = b"t"
@@ -92,13 +92,6 @@ class Guard(NamedTuple):
 
     switch: KillSwitch
     fence: int
-
-
-def is_readable(fd: int, seconds: float = 0.0) -> bool:
-    """Waits for data or a hang-up. Unlike `select`, it accepts descriptors above 1023."""
-    poll = select.poll()
-    poll.register(fd, select.POLLIN)
-    return bool(poll.poll(seconds * 1000))
 
 
 # ---------------------------------------------------------------- in the child

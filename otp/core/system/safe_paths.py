@@ -26,6 +26,8 @@ import stat
 from collections.abc import Container, Iterator
 from typing import NamedTuple
 
+from otp.core.system.file_systems import needing
+
 ROOT = 0
 LINKS_MAX = 40
 """Symbolic links in a path, as in the kernel. More are a circle."""
@@ -156,11 +158,12 @@ def remove_file(path: str) -> None:
 def bind(sock: socket.socket, path: str) -> None:
     """Binds a Unix socket to a path. Raises OSError."""
     if not _rules_apply() or foreign_folder(path, {ROOT}) is None:
-        sock.bind(path)
+        with needing("Unix sockets", path):
+            sock.bind(path)
         return
     above, name = os.path.split(path)
-    with folder(above) as fd:  # the kernel has no `dir_fd` for sockets
-        sock.bind(f"/proc/self/fd/{fd}/{name}")
+    with folder(above) as fd, needing("Unix sockets", path):
+        sock.bind(f"/proc/self/fd/{fd}/{name}")  # the kernel has no `dir_fd` for sockets
 
 
 def make_folders(path: str, mode: int = 0o777) -> None:

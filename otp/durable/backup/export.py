@@ -19,6 +19,7 @@ from otp.copies.store_files import DAMAGED_SUFFIX
 from otp.copies.store_readers import StoppedStore
 from otp.core.errors import OtpError
 from otp.core.system import files
+from otp.core.system.file_systems import needing
 from otp.durable.backup.lines import rows_in
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, SINGLE_MESSAGES, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
@@ -88,7 +89,8 @@ def _layout(folder: Path) -> Layout:
 
 def _lock(folder: Path, stack: ExitStack) -> None:
     try:
-        with suppress(FileNotFoundError):  # then no process has it
+        # Without the file, no process has the folder.
+        with suppress(FileNotFoundError), needing("file locks", folder / LOCK_FILE):
             lock = stack.enter_context((folder / LOCK_FILE).open("rb"))
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:

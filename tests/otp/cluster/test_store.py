@@ -11,7 +11,7 @@ from otp.cluster.store import BoardStore, _open_etcd
 from otp.copies.coordination import open_records
 from otp.copies.documents import Write
 from otp.copies.records import CoordinationError
-from otp.core.system.kill_switch import is_readable
+from otp.core.system.descriptors import is_readable
 from otp.core.tree import ClusterConfig
 from otp.spec.etcd import EtcdOptions
 from otp.testing import eventually

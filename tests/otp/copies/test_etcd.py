@@ -30,7 +30,7 @@ from otp.copies.etcd_document import EtcdDocument
 from otp.copies.log_user import PLAIN
 from otp.copies.record_queue import Stored, Swap, Transaction
 from otp.copies.records import CoordinationError, Records
-from otp.core.system.kill_switch import is_readable
+from otp.core.system.descriptors import is_readable
 from otp.spec.etcd import EtcdOptions, split_endpoint
 from otp.testing import eventually
 from tests.contracts.record_store import (

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import otp
+from otp.core.system.descriptors import close_inherited
 
 VERSION = 1
 
@@ -92,5 +93,5 @@ class Witness(otp.Actor):
 
 if __name__ == "__main__":
     # The kill must also reach a daemon that closes its descriptors, and its subprocesses.
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    close_inherited()
     subprocess.run(["sleep", sys.argv[2]], pass_fds=[record_start(sys.argv[1])], check=True)
