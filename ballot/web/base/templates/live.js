@@ -2,6 +2,7 @@
 // Updates the page when an election on it has changed. Pages work without this.
 const script = document.currentScript;
 const RETRY_MS_MIN = 2000, RETRY_MS_MAX = 60000, SILENCE_MS_MAX = 30000, ANSWER_MS_MAX = 60000;
+const STABLE_MS = 10000;  // a connection that ends sooner does not reset the delay
 let waiting = 0, loading = false, again = false, stale = false;
 function soon() {  // many elections can change at once, and many pages are open
   waiting = waiting || setTimeout(refresh, 100 + 400 * Math.random());
@@ -60,22 +61,28 @@ setInterval(() => {  // other communities may still be counting, or the last try
   renewIfSilent();
 }, 15000);
 const note = document.getElementById("connection");
-let changes = null, last = script.dataset.after, retry = 0, delay = RETRY_MS_MIN, heardAt = 0;
+let changes = null, last = script.dataset.after, retry = 0, delay = RETRY_MS_MIN, heardAt = 0, openedAt = Infinity;
 function say(text) {  // a screen reader says it again if it is written again
   if (note.textContent !== text) note.textContent = text;
+}
+function connectionEnded() {
+  if (performance.now() - openedAt >= STABLE_MS) delay = RETRY_MS_MIN;
+  openedAt = Infinity;
 }
 // A hidden page has no connection: the site has few places, and a browser without HTTP/2 only six.
 function connect() {
   clearTimeout(retry);
   if (changes) changes.close();
+  connectionEnded();
   if (document.hidden) return;
   heardAt = performance.now();
   const source = changes = new EventSource(`/api/events?key=${script.dataset.key}&after=${last}`);
   source.addEventListener("open", () => {
-    delay = RETRY_MS_MIN;
+    openedAt = performance.now();
     say("");
   });
   source.addEventListener("error", () => {  // also for a moment, when the site restarts
+    connectionEnded();
     say(note.dataset.away);
     // The browser reconnects after a lost connection, but not after an answer such as 502 or 503.
     if (source.readyState !== EventSource.CLOSED) return;

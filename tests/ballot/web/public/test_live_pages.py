@@ -84,6 +84,23 @@ def test_a_page_reconnects_after_each_error_with_a_growing_delay(browser: Browse
 
 
 @pytest.mark.long
+def test_only_a_connection_that_has_lasted_resets_the_delay(browser: Browser) -> None:
+    site = FakeSite(browser, feed=[502, 502])
+    site.page.get_by_text("3 connections").wait_for()
+    site.page.wait_for_function("() => last === 'run-7'")
+    assert site.page.evaluate("delay") == 8000
+
+    delay = site.page.evaluate("""() => {
+      changes.dispatchEvent(new Event("open"));
+      performance.now = () => STABLE_MS;
+      changes.dispatchEvent(new Event("error"));
+      return delay;
+    }""")
+    assert delay == 2000
+    site.page.close()
+
+
+@pytest.mark.long
 def test_a_page_that_could_not_be_loaded_is_loaded_later(browser: Browser) -> None:
     site = FakeSite(browser, page=[200, 502, 503])
     site.page.get_by_text("1 connections").wait_for()
