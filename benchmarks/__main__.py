@@ -37,6 +37,7 @@ BENCHMARKS: Final = (
         "cost",
         "executor_cost",
         "restart_cost",
+        "age",
     ),
 )
 OPTIONS: Final = {"durable": ("--skip", "kills")}  # `recovery` has measured these

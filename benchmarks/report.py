@@ -255,6 +255,7 @@ def run(
     """
     global _once  # noqa: PLW0603 - a process runs one benchmark
     arguments = parser(f"benchmarks.{question}", description)
+    arguments.add_argument("--strict", action="store_true", help="fail if a target is missed")
     parts = measure if isinstance(measure, Mapping) else {question: measure}
     if len(parts) > 1:
         arguments.add_argument("--part", choices=parts, help="measure only this (default: all)")
@@ -272,6 +273,8 @@ def run(
                 figures |= more_figures
                 rows += more_rows
     show(question, figures, rows, as_json=options.json)
+    if options.strict and any(row.ok is False for row in rows):
+        sys.exit("a target is missed")
 
 
 def show(

@@ -40,9 +40,10 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "cluster:running": "quick",  # its full size needs tens of gigabytes
     "count:large": "either",
     "count:pyrcv": "either",
+    "age": "full",
 }
 """Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
-SEPARATE: Final = ("cost", "peers:application", "tasks:variables")
+SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "age")
 """The tables of these steps name their own machine and load, so they can be renewed alone."""
 
 

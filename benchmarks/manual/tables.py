@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
+from benchmarks.age.table import Aging, age_table
 from benchmarks.cost.table import Cost, cost_table, mailroom_table, target_table
 from benchmarks.manual.steps import SEPARATE, STEPS, Run
 from benchmarks.peers import comparison
@@ -124,6 +125,10 @@ def separate_tables(run: Run) -> dict[str, str]:
         rows = [run.row(step, f"with (a {kind} of .+?);", "{}") for kind in ("list", "dict")]
         times = _table(("the caller's CPU time", "`start_task`", "a call of an executor"), rows)
         blocks["variables"] = f"{times}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get("age"):
+        results = [value for name, value in output.items() if name.startswith("age_")]
+        growth = age_table(msgspec.convert(results, list[Aging]))
+        blocks["age"] = f"{growth}\n\n{_conditions_of(output)}"
     return blocks
 
 

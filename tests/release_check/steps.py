@@ -28,6 +28,7 @@ STEPS = (
     Step("test-libraries", "make test-libraries", minutes_max=120),
     # Timings do not judge here; that the benchmarks run to their end does.
     Step("bench", "make bench ARGS=--once", minutes_max=60),
+    Step("age", ".venv/bin/python -m benchmarks.age --strict", minutes_max=30),
     Step("test-portable", "make test-portable", minutes_max=70),
     Step("test-next", "make test-next", minutes_max=90),
     Step("test-server", "make test-server", minutes_max=120),

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 from base64 import b64decode, b64encode
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -17,6 +17,8 @@ import pytest
 
 from benchmarks import __main__ as everything
 from benchmarks import deploys, report
+from benchmarks.age import __main__ as age
+from benchmarks.age.table import Aging
 from benchmarks.cost import __main__ as cost
 from benchmarks.cost.table import CAPS, LINES, MANAGERS, OURS, RELEASED, Cost
 from benchmarks.cost.table import rows as cost_rows
@@ -30,6 +32,7 @@ from benchmarks.recovery import __main__ as recovery
 from benchmarks.recovery import cuts, table
 from benchmarks.report import Row
 from benchmarks.support import etcd_client, versions
+from tests.repository import leaky_operation
 from tests.support import etcd
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -172,6 +175,7 @@ def saved_run(tmp_path, monkeypatch) -> Path:
         figures[name] = {"slowest_ms": 1_500}
     figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
     figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
+    figures["age_restarts"] = Aging("a restart", 10, 0, 0, 0, 1_500, 1_500)
     figures["mailroom_seconds"] = dict.fromkeys(CAPS, 1.5)
     figures |= {"mode": "quick", "processor": "Z80", "busy_percent": 1}
     rows = [Row(question, "ms", 1_500, 1_500) for question in QUESTIONS]
@@ -383,6 +387,28 @@ def test_a_rollback_out_of_a_crash_loop_is_measured_under_load() -> None:
     assert duration.target == "<= 1.5 x"
     assert duration.floor > 0
     assert requests.target == "<= 0 requests"
+
+
+@pytest.mark.long
+def test_age_finds_each_kind_of_leak(monkeypatch) -> None:
+    monkeypatch.setattr(report, "_once", True)
+    monkeypatch.setattr(age, "SAMPLE_PAUSE_S", 0)
+
+    objects, descriptors, series, cpu = age.measure("leak", quick=False)[1]
+
+    assert objects.figure == pytest.approx(3 * leaky_operation.TEXTS, rel=0.2)
+    assert (objects.ok, series.ok) == (False, False)
+    assert descriptors.figure > 0
+    assert min(cpu.figure, cpu.floor) > 0
+
+
+@pytest.mark.parametrize("figure", [1, 2])
+def test_strict_fails_only_if_a_target_is_missed(figure, monkeypatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["any", "--strict", "--logs"])
+    rows = [Row("no target", "", 5), report.at_most("leaks", "", figure, 1)]
+
+    with pytest.raises(SystemExit) if figure > 1 else nullcontext():
+        report.run("any", None, lambda quick: ({}, rows))
 
 
 REPEATED = """
