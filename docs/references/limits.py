@@ -172,6 +172,7 @@ OTP: Final[Mapping[str, str]] = {
         singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
         a record in [a Lease of Kubernetes](fields.md#the-cluster)
             | {otp.copies.lease_document:ANNOTATIONS_BYTES_MAX bytes}
+        a record in etcd | 1.5 MiB, if etcd has [the memory](several-machines.md#form-a-cluster)
     """,
     "otp durable": """
         shards of a durable child | {otp.spec.rules:SHARDS_MAX}

@@ -29,6 +29,8 @@ REQUEST_BYTES_MAX = 1.5 * 1024**2
 PERIODS_KEPT = 2.1
 """Once in each period, it drops what is older than a period. It looks ten times in each."""
 ENTRIES_AFTER_SNAPSHOT = 5_000
+HEAP_FACTOR = 2
+"""Go collects garbage when its heap has doubled."""
 
 
 def record_bytes(job_count: int) -> int:
@@ -106,5 +108,5 @@ def test_the_guide_says_what_etcd_needs(job_count: int) -> None:
     stated = [float(n) * units[unit] for n, unit in re.findall(r"([\d.]+) (\wB)", row)]
 
     history = history_bytes(job_count, retention)
-    memory = size * (snapshot_count + ENTRIES_AFTER_SNAPSHOT)
+    memory = HEAP_FACTOR * size * (snapshot_count + ENTRIES_AFTER_SNAPSHOT)
     assert stated == pytest.approx([size, history, memory, size * writes_per_second()], rel=0.1)
