@@ -110,7 +110,7 @@ def clients(folder: Path) -> Iterator[Step]:
 @operation("a call to a pool times out", fills_after=2_000)
 def timeouts(folder: Path) -> Iterator[Step]:
     with start(folder, otp.Pool("desks", AsyncDesk, size=2)) as node:
-        desks = node.ref(AsyncDesk, "desks", timeout=0.002)
+        desks: Any = node.ref(AsyncDesk, "desks", timeout=0.002)
 
         def step(number: int) -> None:
             with contextlib.suppress(otp.CallTimeout):
@@ -146,6 +146,7 @@ def children(folder: Path) -> Iterator[Step]:
 
         def step(number: int) -> None:
             child = node.start_dynamic("desks", f"desk-{number}")
+            assert child.process is not None
             node.ref(Desk, child.process, timeout=SECONDS_MAX).echo(number)
             node.terminate_child("desks", child.process)
 
