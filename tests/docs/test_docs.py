@@ -474,6 +474,8 @@ def real_messages(shell: Shell) -> Iterator[str]:
     yield report_text(otp.ChildStartFailed("root/pool/w340", 0, reason))
     left = otp.OrphansKilled("root/db", 0, 5, "postgres; `daemon: true` prevents this")
     yield report_text(left)
+    yield report_text(otp.PeerUp("a", 0))
+    yield report_text(otp.PeerDown("a", 0, "closed by the other side"))
     for state, tracer in (("D (disk sleep)", "0"), ("Z (zombie)", "4800")):
         text = f"root/web, pid 4711: {unkillable_text(state, tracer)}"
         yield report_text(otp.NodeFault("local", 0, text))
