@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from time import perf_counter
-from typing import Final
+from time import perf_counter, time
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -37,14 +37,19 @@ from benchmarks.recovery.election import FILLERS, READY_S_MAX
 from benchmarks.report import Row, at_most
 from benchmarks.support.clusters import EndlessLoad, ballots
 from benchmarks.support.etcd_client import EtcdClient
+from otp.client.control_connection import ControlConnection
 from otp.copies.store_readers import CopyReader
+from otp.core.reports import Report
+from otp.core.requests import RecentReports
+from otp.node.control import REPORTS_MAX
 from tests.chaos.machines import DISKS
 from tests.chaos.testbed import socket_dir
 
 WRITERS: Final = 20
 """On the node that is killed or drained."""
-DRAIN_BALLOTS_PER_S: Final = 4
-"""For each election. More would saturate two cores."""
+DRAIN_BALLOTS_PER_S: Final = 1
+"""For each election. More would saturate two slow cores, which then decide the result."""
+ENDS_ON_PURPOSE: Final = ("normal", "shutdown")
 REFILL_BALLOTS: Final = 30_000
 REFILL_BALLOTS_PER_S: Final = 20
 REFILL_MBIT_PER_S: Final = 10
@@ -149,11 +154,29 @@ async def measure_etcd(continent: Continent) -> list[Row]:
 # ------------------------------------------------------------ drains
 
 
-async def _drain(
-    continent: Continent, keys: Sequence[str], round_trip_ms: float
-) -> tuple[float, int]:
-    """Returns the seconds of the longest ballot, and the most new epochs of an election."""
+class Drain(NamedTuple):
+    """What one drain has cost."""
+
+    longest_s: float
+    """The wait of the slowest ballot."""
+    epochs: int
+    """The most new epochs of an election."""
+    crashes: int
+
+
+def _crashes(since: float) -> int:
+    """Returns how many processes have crashed in the cluster since a time."""
+    reports: list[Report] = []
+    for node in NODES.nodes:
+        with closing(ControlConnection.of(socket_dir(node))) as control:
+            reports += control.ask(RecentReports(REPORTS_MAX), timeout=READY_S_MAX)
+    exits = [each for each in reports if isinstance(each, otp.ChildExited) and each.at >= since]
+    return sum(each.reason.kind not in ENDS_ON_PURPOSE for each in exits)
+
+
+async def _drain(continent: Continent, keys: Sequence[str], round_trip_ms: float) -> Drain:
     await continent.settle(*keys)
+    start = time()
     before = dict((await continent.testbed.changes()).records)
     async with client(FAR) as elections:
         loads = [_load(elections, key) for key in keys]
@@ -164,25 +187,32 @@ async def _drain(
             async with voting(loads, DRAIN_BALLOTS_PER_S):
                 await ballot(WRITER, "nodes", "drain", "--timeout", str(READY_S_MAX))
     after = dict((await continent.testbed.changes()).records)
+    crashes = _crashes(start)
     await ballot(WRITER, "nodes", "drain", "--undo")
 
     longest = max(answered - sent for load in loads for sent, answered in load.acknowledged)
-    return longest, max(after[key].epoch - before[key].epoch for key in keys)
+    return Drain(longest, max(after[key].epoch - before[key].epoch for key in keys), crashes)
 
 
 async def measure_drain(continent: Continent) -> list[Row]:
     """`ballot nodes drain`, while each election gets ballots from another data centre."""
     keys = await _open_writers(continent, WRITERS)
-    near = [await _drain(continent, keys, 0) for _ in range(continent.repeats)]
     delay = continent.round_trip_ms
+    first = await _drain(continent, keys, delay)  # a median would hide what happens only once
+    near = [await _drain(continent, keys, 0) for _ in range(continent.repeats)]
     far = [await _drain(continent, keys, delay) for _ in range(continent.repeats)]
 
-    title = f"a drain with {len(keys)} writers: the longest ballot"
-    epochs = max(new for _, new in near + far)
-    return [
-        continent.round_trips(title, [s for s, _ in near], [s for s, _ in far], 10),
-        at_most("a drain: the most new epochs of an election", "", epochs, 1),
-    ]
+    near_s = [drain.longest_s for drain in near]
+    rows = []
+    for title, drains in ("the first drain", [first]), ("a later drain", far):
+        longest = f"{title} with {len(keys)} writers: the longest ballot"
+        epochs = max(drain.epochs for drain in drains)
+        rows += [
+            continent.round_trips(longest, near_s, [drain.longest_s for drain in drains], 10),
+            at_most(f"{title}: the most new epochs of an election", "", epochs, 1),
+            at_most(f"{title}: crashed copies", "", sum(drain.crashes for drain in drains), 0),
+        ]
+    return rows
 
 
 # ------------------------------------------------------------ refills

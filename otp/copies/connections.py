@@ -6,6 +6,7 @@ delay a commit. The mailrooms carry the messages while a lane is being opened, a
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Callable
 from functools import partial
@@ -31,6 +32,10 @@ RETRY_SECONDS_MAX = 16.0
 """Both double after a timeout, up to this: opening a lane takes about five round trips."""
 CHECK_SECONDS = 15.0
 """Time between two checks of a lane that is in use. Also the timeout of a check."""
+FIRST_MESSAGES = (20, 200)
+"""A copy that has had a lane leaves so many messages for a new peer to the mailrooms, drawn at
+random. When many logs change their writers together, the handshakes of all their lanes would
+otherwise keep the mailrooms from carrying the messages that the new writers wait for."""
 
 Place = tuple[str, bool]
 """A node, and whether the lane is for refills."""
@@ -46,6 +51,7 @@ class Connections:
         self._check_at: dict[Place, float] = {}
         self._lanes: dict[Place, Lane] = {}
         self._attempts: dict[Place, Backoff] = {}
+        self._messages_left: dict[Place, int] = {}  # until the first attempt
 
     def send(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
         """Sends a message to the copies on these nodes. It may be lost."""
@@ -76,12 +82,24 @@ class Connections:
                 self._check(place, lane)
             return lane
         address, now = self._address_on(place[0]), time.monotonic()
+        if self._is_too_early(place):
+            return address
+
         attempt = self._attempts.setdefault(place, Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX))
         if attempt.is_due(now):
             attempt.start(now)
             then = partial(self._opened, place)
             self._server.open_lane(address, then, timeout=attempt.seconds)
         return address
+
+    def _is_too_early(self, place: Place) -> bool:
+        """Counts a message without a lane: see `FIRST_MESSAGES`. A refill is too large to wait."""
+        _, is_refill = place
+        if is_refill or place in self._attempts or not self._check_at:
+            return False
+        left = self._messages_left.get(place, random.randint(*FIRST_MESSAGES))
+        self._messages_left[place] = left - 1
+        return left > 0
 
     def _check(self, place: Place, lane: Lane) -> None:
         """Closes a lane that brings no reply. Behind a proxy, TCP never notices that it is dead.

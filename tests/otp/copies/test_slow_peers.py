@@ -19,6 +19,7 @@ from otp.durable.cluster import health_poller
 from otp.durable.cluster.health_poller import ask_all
 from otp.durable.cluster.round_trips import EXTRA_SECONDS_MAX
 from otp.durable.cluster.writer_monitor import writer_timeout
+from otp.replication.messages import FetchChunk
 from tests.otp.replication.copies import LOG, Copy, ack
 
 NEVER = float("inf")
@@ -72,6 +73,27 @@ def test_a_lane_that_opens_slowly_gets_more_time(server: Any) -> None:
 
     assert server.timeouts == [2.0, 4.0, 8.0]
     assert server.sent_to[-1].open
+
+
+def test_copies_do_not_all_open_lanes_to_their_new_writers_at_once(server: Any) -> None:
+    def messages_before_a_lane(lanes: Connections, node: str, message: Any) -> int:
+        server.timeouts.clear()
+        server.sent_to.clear()
+        while not server.timeouts:
+            lanes.send((node,), message)
+        assert {*server.sent_to} == {f"shard@{node}"}, "the mailrooms carry them meanwhile"
+        return len(server.sent_to) - 1
+
+    waits = set()
+    for _ in range(20):
+        lanes = Connections(server, "key", lambda node: f"shard@{node}")
+        assert messages_before_a_lane(lanes, "first", ack(1)) == 0
+        assert messages_before_a_lane(lanes, "refilled", Mock(spec=FetchChunk)) == 0
+        waits.add(messages_before_a_lane(lanes, "successor", ack(1)))
+
+    least, most = connections.FIRST_MESSAGES
+    assert len(waits) > 1
+    assert least <= min(waits) <= max(waits) <= most
 
 
 def ask(server: Any, seconds: float) -> float:
