@@ -23,7 +23,6 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from otp.core.system.descriptors import close_inherited
 from otp.core.system.linux import libc, open_pidfd, set_parent_death_signal, zygote_command
 
 VARIABLE: Final = "OTP_ZYGOTE_PROC"
@@ -154,7 +153,8 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     # Otherwise the connection to the node would stay open after the zygote has closed it.
-    close_inherited()
+    # `close_inherited` would need /proc/self, which goes when the child mounts its own /proc.
+    os.close(int(sys.argv[1]))
     _, status = os.waitpid(pid, 0)
     os._exit(abs(os.waitstatus_to_exitcode(status)))
 

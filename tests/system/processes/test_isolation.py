@@ -55,6 +55,26 @@ def test_pids_are_those_outside_for_the_node_and_those_inside_for_a_worker(
 
 
 @pytest.mark.long
+def test_the_keeper_does_not_need_the_proc_that_its_child_replaces(pidns: None) -> None:
+    """The keeper goes on only once it has lost /proc/self."""
+    script = """
+import os, sys, time
+from otp.zygote import isolation
+
+def after_the_mount(signal):
+    while keeper == os.getpid() and os.path.exists("/proc/self"):
+        time.sleep(0.01)
+
+keeper = os.getpid()
+isolation.set_parent_death_signal = after_the_mount
+isolation.zygote_command = lambda fd: ["/bin/sh", "-c", "exit 7"]
+sys.argv[1:] = [str(os.dup(1))]
+isolation.main()
+"""
+    assert subprocess.run([sys.executable, "-c", script], timeout=60, check=False).returncode == 7
+
+
+@pytest.mark.long
 def test_what_runs_inside_sees_nobody_outside(otp_start: Start, pidns: None) -> None:
     node = otp_start(TREE, isolation="pidns")
     inside = os.listdir(f"/proc/{row(node, 'root/program').pid}/root/proc")
