@@ -392,6 +392,7 @@ class Peer:
         self._refuse_seconds = REFUSE_SECONDS_FIRST
         self._reconnects = 0
         self._connected_at = 0.0
+        self._has_called = False  # since the last loss of a connection
         self._losses = 0  # of connections, since one has lasted
         self._reconnect = False
         self._reconnect_timer: Timer | None = None
@@ -463,6 +464,7 @@ class Peer:
         That does not prove that we can reach it, so the pauses after a failure stay as long.
         """
         self._refuse_until = 0.0
+        self._has_called = True
         self.silent = False
 
     def _outgoing_done(self, problem: str) -> None:
@@ -512,8 +514,11 @@ class Peer:
         if self._reactor.now() - self._connected_at >= STABLE_SECONDS:
             self._losses = 0
         self._reconnects = self._losses
-        # Each connection logs two lines, so messages may cause no more than reconnects do.
-        self._refuse_seconds = _doubled(REFUSE_SECONDS_FIRST, self._losses)
+        # Each connection logs two lines, so messages may cause no more than reconnects do. But a
+        # node that has called back works, however often it restarts.
+        times = 0 if self._has_called else self._losses
+        self._refuse_seconds = _doubled(REFUSE_SECONDS_FIRST, times)
+        self._has_called = False
         self._losses += 1
 
     def _back_off(self) -> None:

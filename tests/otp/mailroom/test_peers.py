@@ -352,6 +352,15 @@ def test_messages_do_not_cut_short_the_pause_after_connections_that_did_not_last
     lose_connection(world, peer, after=0)
 
 
+def test_a_node_that_restarts_often_can_be_called_as_soon_as_it_is_back(world: World) -> None:
+    peer = world.peer()
+    for _ in range(8):
+        world.reactor.time += 1.01 * peers.REFUSE_SECONDS_FIRST
+        assert peer.queue(*call()) == ""
+        peer.reset_backoff()  # it calls back
+        lose_connection(world, peer, after=0)
+
+
 def test_the_queue_of_a_connecting_node_is_limited(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
