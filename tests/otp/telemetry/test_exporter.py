@@ -202,6 +202,9 @@ def test_counts_of_a_removed_subtree_move_to_the_nearest_supervisor_that_remains
     counts.merge_removed({"root", "root/sessions", "root/sessions/1", "root/sessions/1/pool"})
     assert counts.start_failures == {"root/sessions/1/pool/*": 2, "root/sessions/*": 1}
 
+    counts.merge_removed({"root", "root/sessions", "root/sessions/1"}, {"root/sessions/1"})
+    assert counts.start_failures["root/sessions/1/pool/*"] == 2, "it was only stopped"
+
     counts.merge_removed({"root", "root/sessions"})
     assert counts.exits == {("root/sessions/*", "crash"): 3}
     assert counts.start_failures == {"root/sessions/*": 3}
