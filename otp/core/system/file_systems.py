@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -45,9 +46,21 @@ def lock_file(fd: int, file: str | os.PathLike[str]) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def not_utf8(path: str) -> str:
-    """Returns the message for a path or an argument with bytes that Python could not decode."""
-    return f"{escaped(path)} is not valid UTF-8; rename the file or folder, or use another"
+def badly_named(text: str) -> str:
+    """Returns the first file or folder of a path whose name has bytes that are not UTF-8.
+
+    It is empty for a text that is no path on this machine, since that may be a password.
+    """
+    first = re.sub("([\udc80-\udcff][^/]*).*", r"\1", text, flags=re.DOTALL)
+    is_path = os.path.lexists(first) or os.path.isdir(os.path.dirname(first))
+    return first if is_path else ""
+
+
+def not_utf8(text: str) -> str:
+    """Returns the message for a text with bytes that Python could not decode."""
+    if path := badly_named(text):
+        return f"the name {escaped(path)} is not valid UTF-8; rename it, or use another"
+    return "an argument or a variable is not valid UTF-8; convert it, as with iconv"
 
 
 def escaped(path: str) -> str:

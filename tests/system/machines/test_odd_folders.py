@@ -12,9 +12,10 @@ from ballot.cluster.embedded import running_clusters
 from ballot.server.folder import announce
 from otp.client import state_places, systemd_unit
 from otp.client.run_dir import RUNS_DIR
+from otp.core.system.file_systems import not_utf8
 
 LATIN_1 = "caf\udce9"
-NAMED = re.escape("caf\\xe9") + ".* is not valid UTF-8"
+NAMED = re.escape("caf\\xe9") + " is not valid UTF-8"
 
 
 @pytest.fixture
@@ -46,6 +47,15 @@ def test_a_start_names_the_folder_of_a_child_and_leaves_nothing(latin_1, monkeyp
     with pytest.raises(otp.StartError, match=NAMED):
         otp.start(otp.Supervisor("root", [child]))
     assert os.listdir(runs) == []
+
+
+@pytest.mark.parametrize("password", ["hunter2\udce9", "hunter2\ud83d", "hunter2/\udce9"])
+def test_a_variable_that_is_not_utf8_is_never_shown(password):
+    child = otp.ChildSpec("idle", command=["sleep", "infinity"], env={"PASSWORD": password})
+
+    with pytest.raises(UnicodeEncodeError) as raised:
+        otp.start(otp.Supervisor("root", [child]))
+    assert "hunter2" not in str(raised.value) + not_utf8(password)
 
 
 @pytest.mark.long
