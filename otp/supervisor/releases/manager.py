@@ -490,9 +490,9 @@ class ReleaseManager:
             gc.collect()
 
     def _discard(self, unused: Iterable[Code]) -> None:
-        with self._discarding:
+        with self._discarding, contextlib.ExitStack() as others:
             for code in unused:
-                store.discard(code)
+                others.callback(store.discard, code)  # one failure must not keep the others
 
 
 def _difference(release: Release, now: Inputs, exempt: frozenset[bytes]) -> Difference:
