@@ -96,7 +96,6 @@ def test_wrong_answers_lead_to_the_next_site(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.long
 def test_a_stream_that_has_gone_silent_is_resumed(monkeypatch):
     monkeypatch.setattr("ballot.follow.site_client.ANSWER_SECONDS_MAX", 0.5)
     reports = []
@@ -112,6 +111,7 @@ def test_a_stream_that_has_gone_silent_is_resumed(monkeypatch):
     assert "no response" in reports[0]
 
 
+@pytest.mark.long
 def test_an_election_that_does_not_exist_yet(tmp_path):
     reports = []
     with FakeSite() as site:

@@ -38,8 +38,13 @@ def test_other_clocks_and_time_zones_get_notes(tmp_path):
         wait_for_note(nodes["b"].cluster_status, "node a: ", "clock on node c", "ahead")
         wait_for_note(nodes["b"].cluster_status, "node a: root/job", "time zone differs on b, c")
         nodes.wait_until_joined("a")
-        done = nodes.command("a", "status", "--cluster", "--strict")
-        assert done.returncode == 0, done.stdout
+
+        def passes():  # the others' reports reach the board only with their next renewals
+            done = nodes.command("a", "status", "--cluster", "--strict")
+            assert done.returncode == 0, done.stdout
+            return "time zone differs" in done.stdout
+
+        eventually(passes, within=WAIT_SECONDS_MAX, ignoring=(AssertionError,))
 
 
 def test_a_listen_on_loopback_gets_a_note_until_the_distant_peer_connects(tmp_path):
