@@ -168,15 +168,6 @@ def measure(name: str, quick: bool) -> Results:
             young.repeat(tenth)
             last, second = cpu_in_turns((old, young), tenth)
         final = old.size()
-    if os.environ.get("DBG"):
-        print(
-            name,
-            [
-                (p, final.objects[p] - n)
-                for p, n in sorted(filled.objects.items())
-                if p in final.objects
-            ],
-        )
 
     objects, descriptors, series = growth(filled, final)
     result = Aging(

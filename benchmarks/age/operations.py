@@ -174,7 +174,8 @@ def supervisors(folder: Path) -> Iterator[Step]:
         yield step
 
 
-@operation("a deploy", fills_after=UPDATES_MAX)
+# By themselves, deploys would need ten times as long to fill the caches of exits and reports.
+@operation("a deploy, and ten restarts", fills_after=UPDATES_MAX)
 def deploys(folder: Path) -> Iterator[Step]:
     def release(version: int) -> Path:
         (path := folder / f"release-{version}").mkdir()
@@ -183,4 +184,11 @@ def deploys(folder: Path) -> Iterator[Step]:
 
     (current := folder / "current").symlink_to(release(-1))
     with start(folder, otp.ChildSpec("shop", "shop:Shop"), release=str(current)) as node:
-        yield lambda number: node.deploy(release(number), pause=0)
+
+        def step(number: int) -> None:
+            node.deploy(release(number), pause=0)
+            for _ in range(EXITS_MAX // UPDATES_MAX):
+                node.terminate_child("/", "shop")
+                node.restart_child("/", "shop")
+
+        yield step
