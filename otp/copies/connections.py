@@ -97,9 +97,10 @@ class Connections:
         _, is_refill = place
         if is_refill or place in self._attempts or not self._check_at:
             return False
-        left = self._messages_left.get(place, random.randint(*FIRST_MESSAGES))
-        self._messages_left[place] = left - 1
-        return left > 0
+        if place not in self._messages_left:  # a durable class may have seeded `random`
+            self._messages_left[place] = random.SystemRandom().randint(*FIRST_MESSAGES)
+        self._messages_left[place] -= 1
+        return self._messages_left[place] >= 0
 
     def _check(self, place: Place, lane: Lane) -> None:
         """Closes a lane that brings no reply. Behind a proxy, TCP never notices that it is dead.

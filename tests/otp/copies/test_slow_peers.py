@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
@@ -85,6 +86,7 @@ def test_copies_do_not_all_open_lanes_to_their_new_writers_at_once(server: Any) 
         return len(server.sent_to) - 1
 
     waits = set()
+    generator = random.getstate()
     for _ in range(20):
         lanes = Connections(server, "key", lambda node: f"shard@{node}")
         assert messages_before_a_lane(lanes, "first", ack(1)) == 0
@@ -92,6 +94,7 @@ def test_copies_do_not_all_open_lanes_to_their_new_writers_at_once(server: Any) 
         waits.add(messages_before_a_lane(lanes, "successor", ack(1)))
 
     least, most = connections.FIRST_MESSAGES
+    assert random.getstate() == generator, "it belongs to the durable class"
     assert len(waits) > 1
     assert least <= min(waits) <= max(waits) <= most
 
