@@ -52,7 +52,7 @@ def _counter_files(membership: str, root: str) -> list[str]:
 
 
 def _count(file: str) -> int | None:
-    # The restart of each killed process waits for this, and `open` takes twice as long.
+    # The restart of each killed process waits for this, so it does without a file object.
     try:
         fd = os.open(file, os.O_RDONLY)
         try:
