@@ -10,8 +10,11 @@ from collections.abc import Iterator
 
 FIRST, LAST, STEP = 20_000, 30_000, 16
 """Below the ports that Linux gives to clients, so that nobody takes one between look and use."""
-BLOCKS = range(10_000, FIRST, 100)
-"""Each process of the tests has one of these blocks for its single ports."""
+BLOCKS = range(10_100, FIRST, 100)
+"""Each process of the tests has one of these blocks for its single ports.
+
+Browsers refuse to connect to a list of "bad ports", of which 10080 is the highest.
+"""
 
 _claims: dict[int, socket.socket] = {}
 
