@@ -156,6 +156,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         """Returns how to pickle an object by value or reference. See `pickle.Pickler`."""
         if type(obj) is object:
             return reduce_sentinel(obj)
+        # Only a message takes a handle. In a variable, it would replace the worker's own.
+        if type(self) is Pickler and "_otp_reduce" in type(obj).__dict__:
+            return obj._otp_reduce()
         module = getattr(obj, "__module__", None)
         if module == MAIN and (found := self._reference(obj)) is not None:
             return found
@@ -548,9 +551,13 @@ def _find_native_class(module: str, head: tuple[Any, ...]) -> Any:
     return _make_class(*head)  # its extension is not loaded, so it has no instances here
 
 
+class _TrialPickler(Pickler):
+    """Tries a part of a variable. As a subclass, it refuses handles."""
+
+
 def _is_sendable(value: Any) -> bool:
     try:
-        Pickler(io.BytesIO(), protocol=5).dump(value)
+        _TrialPickler(io.BytesIO(), protocol=5).dump(value)
     except Exception:  # pickling runs user code
         return False
     return True
