@@ -241,13 +241,17 @@ def _pickle(error: BaseException, fields: dict[str, Any]) -> bytes:
 
 
 def _dumps(value: Any) -> bytes:
-    """Pickles a value. Returns b"" if it cannot be pickled, or not unpickled."""
+    """Pickles a value. Returns b"" if it cannot be pickled, or not unpickled.
+
+    A handle is left out too: an older caller would lose the whole exception for it.
+    """
     try:
-        data = pickling.refer(value)[0]
-        pickling.loads(data)
-        return data if isinstance(data, bytes) else pickle.dumps(data, 5)
+        packed = pickling.refer(value)[0]
+        pickling.loads(packed)
+        data = packed if isinstance(packed, bytes) else pickle.dumps(packed, 5)
     except Exception:  # both run code of the user
         return b""
+    return b"" if pickling.has_handle(data) else data
 
 
 def _gives_back(data: bytes, error: BaseException) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from otp.core.importer import is_actor
 from otp.core.shared import Shared
 from otp.core.text import format_value
 
@@ -49,10 +50,11 @@ def unsupported(cls: Any) -> SerializationError:
             "a result of otp.share cannot be saved, or leave its node and user",
             "pass the value itself",
         )
-    error = SerializationError(
-        f"the type {name_of(cls)} is not supported",
-        "use a dataclass or another supported type, or register it with otp.add_type",
-    )
+    problem = f"the type {name_of(cls)} is not supported"
+    remedy = "use a dataclass or another supported type, or register it with otp.add_type"
+    if hasattr(cls, "_otp_reduce") or is_actor(cls):  # a handle, or the annotation of one
+        remedy = "use the actor's address instead of a handle, and call `ref` with it"
+    error = SerializationError(problem, remedy)
     error.unknown = cls
     return error
 

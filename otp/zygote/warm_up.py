@@ -19,6 +19,7 @@ from otp.core.messages import Request
 from otp.core.system.file_budget import spare_descriptor
 from otp.core.transport import with_length
 from otp.core.tree import WireChild
+from otp.worker import gen_server
 from otp.worker.gen_server import From, GenServer
 from otp.zygote.child import preload, run_worker
 from otp.zygote.start_method import slow_start
@@ -58,4 +59,5 @@ def warm_up(times: int = 1) -> None:
             mailroom.sendall(_CALL)
             node.sendall(_SHUTDOWN)
             run_worker(_SPAWN, control, worker, parent=0)
+    gen_server.running = None  # or a child without a server would find the dummy
     spare_descriptor().release()  # or each fork would inherit it

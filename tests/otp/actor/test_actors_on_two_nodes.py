@@ -74,6 +74,18 @@ def test_an_argument_that_would_change_is_named_and_not_sent(far):
     assert far.notes() == []
 
 
+def test_a_handle_does_not_leave_its_machine(pair, far):
+    a, _ = pair
+    shop = a.ref(Branch, "shop", timeout=60)
+    for send in (far.note, far.note.cast, a.ref(Branch, otp.Via("nodes", "b"), timeout=60).note):
+        with raises(otp.Undecodable, "the argument value", "address"):
+            send(shop)
+    for send in (a.call, a.cast, a.send):
+        with raises(TypeError, "shop@b", "address"):
+            send("shop@b", [shop])
+    assert shop.echo(far).pid() == far.pid()  # the actor of a handle can be anywhere
+
+
 def test_a_key_takes_any_value_only_on_the_own_node(pair):
     here, there = (pair[0].ref(Branch, otp.Via("nodes", key), timeout=60) for key in "ab")
     assert here.price(Discounted(9, 3), NEW_YEAR) == Discounted(9, 3)
