@@ -70,6 +70,8 @@ def test_calls_casts_and_streams_are_alike_on_all_nodes(nodes, to):
         assert ref(nodes[name], "visitor", Visitor).write(to) == [DAY]
         with pytest.raises(otp.Undecodable, match="the argument day"):
             book.note.cast(Notebook)
+        with pytest.raises(otp.Undecodable, match="address instead of a handle"):
+            book.note(book)
         with pytest.raises(otp.Undecodable, match="the result"):
             book.untyped()
 
