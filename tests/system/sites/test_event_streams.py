@@ -106,6 +106,26 @@ def test_the_program_of_the_guide_waits_after_each_error():
 
 
 @pytest.mark.long
+def test_the_page_of_the_guide_replaces_a_silent_stream(browser, tmp_path):
+    file = tmp_path / "live.html"
+    file.write_text(EXAMPLE.sub("http://127.0.0.1", block("new EventSource")), "utf-8")
+    page = browser.new_page()
+    page.route("**/api/**", lambda route: None)  # never answers
+    page.add_init_script(
+        "window.streams = [];"
+        "EventSource = class extends EventSource { constructor(url) { streams.push(super(url)) } }"
+    )
+    page.clock.install()
+    page.goto(file.as_uri())
+    page.wait_for_function("streams.length == 2")
+
+    page.clock.fast_forward(60_000)
+    closed = page.evaluate("streams.map(each => each.readyState == EventSource.CLOSED)")
+    assert closed == [True, True, False, False]
+    page.close()
+
+
+@pytest.mark.long
 def test_the_examples_follow_a_whole_vote_through_a_restart(browser, tmp_path):
     with Server(tmp_path / "votes") as server, ExitStack() as stack:
         open_vote(server, tmp_path, "lake/board")

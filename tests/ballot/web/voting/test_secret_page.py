@@ -454,6 +454,27 @@ def test_nobody_can_look_into_an_envelope_after_the_close(site):
 
 
 @pytest.mark.long
+def test_who_looks_into_an_envelope_does_not_wait_for_ever(site):
+    page, _ = site
+    open_link(page)
+    link = cast(page)
+    tab = page.context.new_page()
+    tab.add_init_script(
+        "window.limit = new AbortController();"
+        "AbortSignal.timeout = ms => Object.assign(limit, {ms}).signal"
+    )
+    tab.goto(link)
+    tab.route("**/*", lambda route: None)  # the site never answers
+    tab.get_by_label(texts.CODE).fill(CODE)
+    with tab.expect_request(lambda request: request.method == "POST"):
+        tab.get_by_role("button", name=texts.LOOK, exact=True).click()
+
+    assert tab.evaluate("limit.abort(), limit.ms") == 20_000
+    expect(tab.get_by_role("status")).to_have_text(texts.LOOK_NO_ANSWER)
+    expect(tab.get_by_role("button", name=texts.LOOK, exact=True)).to_be_enabled()
+
+
+@pytest.mark.long
 def test_pages_say_first_what_members_need_first(site):
     page, _ = site
     page.goto(f"{ADDRESS}#{CODE}")
