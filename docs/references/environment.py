@@ -70,6 +70,8 @@ OTP: Final[Tables] = {
         "`/tmp/otp-UID`. Use the same value for the node and for the commands.",
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
+        "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
+        "variables of a script that share an object or stand for shared memory.",
     },
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",

@@ -22,6 +22,7 @@ import sys
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from types import CellType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 
@@ -61,7 +62,11 @@ class Snapshot:
     A change inside a large value goes unnoticed, so only a new snapshot gets it.
     """
 
-    def __init__(self, *, runs: str = "", is_for_running_workers: bool = False) -> None:
+    def __init__(
+        self, *, runs: str = "", is_for_running_workers: bool = False, is_quiet: bool = False
+    ) -> None:
+        self.is_quiet = is_quiet
+        """True if the program wants none of the `script_notices` for these workers."""
         self.runs = runs
         """The id of the program whose script these workers run. They need none of its variables."""
         self.is_for_running_workers = is_for_running_workers
@@ -88,6 +93,8 @@ class Program:
     """Sends the variables, once that is needed. See `script_variables`."""
     has_run_here = False
     """True for a copy that the top level of the script has filled. No pickle changes it either."""
+    is_quiet = False
+    """True while an executor with a quiet snapshot starts its node, which has another snapshot."""
 
     def __init__(self, id: str, variables: dict[str, Any], module: ModuleType | None) -> None:
         self.id, self.variables = id, variables
@@ -287,7 +294,12 @@ class Unpickler(pickle.Unpickler):
                 raise NotImported(module)
             if (module, name) in _IMPORTERS:
                 return imported
-        return super().find_class(module, name)
+        found = super().find_class(module, name)
+        if (module, name) in _CLASS_SETTERS:
+            from otp.core.local_classes import set_foreign_state
+
+            return partial(set_foreign_state, found)
+        return found
 
 
 may_import = True
@@ -301,6 +313,14 @@ _IMPORTERS = frozenset(
     }
 )
 """Functions by which a pickle can import a module."""
+_CLASS_SETTERS = frozenset(
+    {
+        ("cloudpickle.cloudpickle", "_class_setstate"),
+        ("otp.core.script_pickler", "_set_annotations"),
+    }
+)
+"""Functions by which a pickle can change a class. They are replaced here, and not in the pickle,
+so that the results of older workers are covered too."""
 _SAFE_MODULES = frozenset(
     {"cloudpickle.cloudpickle", "otp.core.script_pickler", "otp.core.hints.reducers"}
 )

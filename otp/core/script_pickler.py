@@ -33,11 +33,13 @@ import cloudpickle
 import msgspec
 from cloudpickle import cloudpickle as by_value
 
-from otp.core import class_hooks, ctypes_classes, script
+from otp.core import class_hooks, ctypes_classes, local_classes, script
+from otp.core.generators import GENERATORS, reduce_generator
 from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
+from otp.core.lazy_imports import LAZY_IMPORT, reduce_lazy
 from otp.core.module_objects import (
     ImportingBuiltins,
     ImportingGlobals,
@@ -156,6 +158,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         """Returns how to pickle an object by value or reference. See `pickle.Pickler`."""
         if type(obj) is object:
             return reduce_sentinel(obj)
+        if type(obj) is LAZY_IMPORT:
+            return reduce_lazy(obj)
+        if type(obj).__name__ in GENERATORS and (own := reduce_generator(obj)):
+            return own
         # Only a message takes a handle. In a variable, it would replace the worker's own.
         if type(self) is Pickler and "_otp_reduce" in type(obj).__dict__:
             return obj._otp_reduce()
@@ -177,6 +183,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             if is_library(module) and not is_importable(obj):
                 return self._reduce_function(obj, None)
         if isinstance(obj, type) and issubclass(obj, msgspec.Struct) and not is_importable(obj):
+            local_classes.note_sent(obj)
             find = functools.partial(_find_struct, _struct_id(obj))
             return _reduce_struct(obj, find, _describe_struct(obj))
         if ctypes_classes.is_ctypes_class(obj) and not is_importable(obj):
@@ -188,6 +195,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             return getattr, (sys.modules[str(module)], name)
         found = super().reducer_override(obj)
         if isinstance(obj, type) and found is not NotImplemented and len(found) > 2:
+            local_classes.note_sent(obj)
             attributes, _ = found[2]
             for name in _NEVER_SENT:
                 attributes.pop(name, None)
@@ -438,6 +446,9 @@ class VariablePickler(Pickler):
         self._programs.insert(0, program)
         self._value: Any = None
         self._late: list[Reduced] = []
+        self.objects: list[Any] = []
+        """The first objects that were copied, for `script_notices`."""
+        self._room = OBJECTS_MAX
 
     def reducer_override(self, obj: Any) -> Any:
         """Makes anew what each process has for itself. A fork would give the same."""
@@ -454,15 +465,20 @@ class VariablePickler(Pickler):
                 return kind, (obj.name,)
         if kind is WeakValueDictionary and all(id(value) in self._names for value in obj.values()):
             return kind, (dict(obj),)  # the variables keep its values
-        if obj is os.environ:
-            return getattr, (os, "environ")
-        found = super().reducer_override(obj)
+        found = (getattr, (os, "environ")) if obj is os.environ else super().reducer_override(obj)
+        if found is not NotImplemented and self.objects and self.objects[-1] is obj:
+            self.objects.pop()  # it is code, or the worker's own
+            if isinstance(obj, type) and len(found) > 2:
+                self._room = 0  # a local class stays one class, although each pickle has it
         return _reduce_proxy(obj) if found is NotImplemented else found
 
     def persistent_id(self, obj: Any) -> str | None:
         """Returns the name of a global variable with this value."""
         name = self._names.get(id(obj))
         if name is None:
+            if self._room:
+                self._room -= 1
+                self.objects.append(obj)
             return None
         if name == self._path and obj is self._value:
             self._value = None  # the first time, it is the value that is pickled here
@@ -473,6 +489,7 @@ class VariablePickler(Pickler):
 
     def _cell(self, cell: types.CellType) -> Cell:
         """Several functions may share a captured variable, also there."""
+        self._room = 0  # what a cell holds stays shared, although each pickle has it
         place = self._program.id, len(self._cells)
         return self._cells.setdefault(id(cell), Cell(cell, script.cell, *place))
 
@@ -531,6 +548,8 @@ class VariablePickler(Pickler):
         self.dump(Reduced(_make_variable, (self._program.id, self._path, make, arguments), *rest))
 
 
+OBJECTS_MAX = 20_000
+"""So many objects of a variable are listed, including its numbers and texts."""
 _LOCKS = {type(make()): make for make in (threading.Lock, threading.RLock)}
 _IMMUTABLE_TYPE = 1 << 8
 """The flag of a class that is written in C."""

@@ -21,7 +21,8 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from otp.core import module_objects, script, script_subclasses, submodules
+from otp.core import module_objects, script, script_notices, script_subclasses, submodules
+from otp.core.lazy_imports import LAZY_IMPORT, lazy_submodules
 from otp.core.messages import LARGE_BYTES_MIN
 from otp.core.pickled import (
     MappedBuffers,
@@ -78,6 +79,7 @@ class _Pickle(NamedTuple):
     """The attributes of modules from which workers can import a value that cannot be pickled."""
     differs_since: int = 0
     """The value of `_Sent.differs_since` when the snapshot first pickled the variable."""
+    contents: script_notices.Contents | None = None
 
 
 class _ReusingFile(io.BytesIO):
@@ -317,10 +319,10 @@ class Sender:
         used = submodules.mentioned(_values(found), found.names)
         variables[:0] = [_submodule(name, "before") for name in used]
         variables += [_submodule(name, "after") for name in used]
-        if self._program.is_own and any(one.places for one in found.pickles.values()):
-            for path in _probably_used(names, found):
-                if places := found.pickles[path].places:
-                    module_objects.announce(path, places[0])
+        if LAZY_IMPORT is not None:
+            variables[:0] = map(_lazy_submodule, lazy_submodules(_values(found), found.names))
+        if self._program.is_own:
+            _announce(names, found, is_quiet=snapshot.is_quiet or self._program.is_quiet)
         return Bundle(self._main, self._groups, found, variables)
 
     def _follow(self, todo: list[str], found: _Found, snapshot: Snapshot) -> None:
@@ -471,7 +473,8 @@ class Sender:
             with _ReusingFile(sent.last_data) as file:
                 if dump_plain(sent.value, file, others):
                     sent.last_data = file.getvalue()
-                    return _Pickle(sent.last_data, frozenset(), {})
+                    contents = script_notices.examine_plain(sent.value)
+                    return _Pickle(sent.last_data, frozenset(), {}, contents=contents)
         with _ReusingFile(sent.last_data) as file:
             names, cells = self._names, self._cells
             pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
@@ -481,7 +484,12 @@ class Sender:
                 why = f"{type(error).__name__}: {error}"
                 return _Pickle(why, frozenset(), {}, self._places(path, sent.value))
             sent.last_data = file.getvalue()
-            return _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
+        new = _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
+        if not self._program.is_own:
+            return new
+        pickler.clear_memo()
+        pickler.objects.append(sent.value)
+        return new._replace(contents=script_notices.examine(pickler.objects, names))
 
     def _places(self, path: str, value: Any) -> tuple[module_objects.Place, ...]:
         if "." in path:
@@ -496,6 +504,25 @@ def _submodule(name: str, when: str) -> Variable:
     """Returns a hidden variable that offers a submodule, once in each worker."""
     path = f"{_HIDDEN}submodule_{when}_{name.replace('.', ' ')}__"
     return Variable(path, 0, pickle.dumps(Reduced(*submodules.reduce_import(name)), 5))
+
+
+def _lazy_submodule(name: str) -> Variable:
+    """Returns a hidden variable that declares a submodule, once in each worker."""
+    path = f"{_HIDDEN}lazy_{name.replace('.', ' ')}__"
+    return Variable(path, 0, pickle.dumps(Reduced(exec, (f"lazy import {name}", {})), 5))
+
+
+def _announce(names: frozenset[str], found: _Found, *, is_quiet: bool) -> None:
+    """Says which variables that code with these names uses are not the same in a worker."""
+    pickles = found.pickles
+    if not any(one.places or one.contents for one in pickles.values()):
+        return
+    used = _probably_used(names, found)
+    for path in used:
+        if places := pickles[path].places:
+            module_objects.announce(path, places[0])
+    if not is_quiet:
+        script_notices.announce({path: one for path in used if (one := pickles[path].contents)})
 
 
 def _values(found: _Found) -> list[Any]:

@@ -156,7 +156,9 @@ class Executor(futures.Executor):
         self._all_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
         """Includes replaced threads, which may still be failing calls or stopping their nodes."""
         self._is_shut_down = False
-        self._last_snapshot = script.Snapshot(is_for_running_workers=bool(self._run_dir))
+        self._last_snapshot = script.Snapshot(
+            is_for_running_workers=bool(self._run_dir), is_quiet=run_script is False
+        )
         """Each variable is pickled for it when a call first needs that."""
         forked.add(self)
 
@@ -314,7 +316,7 @@ class Executor(futures.Executor):
         """Returns a new snapshot of the script's variables if this call will start new workers."""
         if not self._run_dir and not self._is_running():
             runs = script.current().id if self._runs_script() else ""
-            self._last_snapshot = script.Snapshot(runs=runs)
+            self._last_snapshot = script.Snapshot(runs=runs, is_quiet=self._run_script is False)
         return self._last_snapshot
 
     def _runs_script(self) -> bool:
@@ -409,7 +411,12 @@ class Executor(futures.Executor):
 
         spec = msgspec.structs.replace(self._spec, args=arguments)
         preload = (*self._preload, "logging") if logging_setup else self._preload
-        return start(Supervisor("executor", [spec]), preload=preload)
+        program = script.current()
+        program.is_quiet = self._last_snapshot.is_quiet
+        try:
+            return start(Supervisor("executor", [spec]), preload=preload)
+        finally:
+            program.is_quiet = False
 
 
 def _stop_unguarded_script() -> None:

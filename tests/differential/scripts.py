@@ -28,6 +28,7 @@ SMALL, LARGE = 3, 40_000
 
 HEAD = """
 import array, collections, ctypes, dataclasses, functools, threading
+from random import randint, random as draw, seed, uniform
 from tests.differential import library
 STATE = "unset"
 class Model:
@@ -90,6 +91,8 @@ KINDS = [
         "X_it is library.table, X",
         "",
     ),
+    Kind("X = K", "seed(X), draw(), randint(1, K)", ""),
+    Kind("X = [functools.partial(uniform, 0, K)]", "seed(K), X[0](), draw()", ""),
     Kind(
         "class X(ctypes.Structure): _fields_ = [('n', ctypes.c_int * K)]",
         "ctypes.sizeof(X), X().n[0]",
@@ -104,6 +107,9 @@ KINDS = [
     ),
 ]
 ARRAY = Kind("import numpy; X = numpy.full(N, K)", "int(X.sum())", "X += K")
+NORMAL = Kind(
+    "import numpy; from numpy.random import normal; X = K", "numpy.random.seed(X), normal()", ""
+)
 CALLS = [
     "{pool}.submit({function}).result()",
     "[*{pool}.map({function}, [1, 2])][1]",
@@ -129,7 +135,9 @@ class Writer:
 
     def __init__(self, seed):
         self.random, self.lines, self.pools, self.number = random.Random(seed), [HEAD], [], 1000
-        kinds = self.random.sample(KINDS, 4) + [ARRAY] * (self.random.random() < 0.15)
+        kinds = self.random.sample(KINDS, 4) + [self.random.choice([ARRAY, NORMAL])] * (
+            self.random.random() < 0.2
+        )
         sizes = [self.random.choice([SMALL, LARGE, LARGE]) for _ in kinds]
         self.variables = {f"v{n}": pair for n, pair in enumerate(zip(kinds, sizes, strict=True))}
 

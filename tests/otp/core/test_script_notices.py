@@ -1,0 +1,117 @@
+"""A variable whose copy may give a wrong result is named on stderr, and others are not."""
+
+import gc
+import sys
+import types
+import weakref
+
+import pytest
+
+from otp.core import module_objects, script, script_variables
+
+HEAD = """
+import ctypes, dataclasses, enum, logging, mmap, multiprocessing, os, random, re, zoneinfo
+import numpy
+class Item:
+    pass
+"""
+
+
+@pytest.fixture
+def notices(monkeypatch, capsys, tmp_path):
+    """Runs a script, and returns what is said when code that names `a` and `b` is sent twice."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("OTP_SCRIPT_NOTICES", raising=False)
+    monkeypatch.setattr(script, "_programs", {})
+    module_objects.say_once.cache_clear()
+    main = types.ModuleType("__main__")
+    monkeypatch.setitem(sys.modules, "__main__", main)
+    snapshots = []
+
+    def run(source):
+        exec(HEAD + source, vars(main))
+        sender = script_variables.Sender(script.current())
+        for _ in range(2):
+            snapshots.append(script.Snapshot())
+            sender.bundle(frozenset(["a", "b", ".table"]), snapshots[-1])
+        return capsys.readouterr().err.splitlines()
+
+    yield run
+    module_objects.say_once.cache_clear()
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "a = [Item(), Item()]; b = {a[1]}",
+        "a = [{'price': 1}]; b = {'tea': a[0]}",
+        "a = Item(); a.weights = numpy.zeros(3); b = [(a.weights,)]",
+        "a = [[n] for n in range(30_000)]; b = a[:2]",
+        "a = [Item() for _ in range(30_000)]; b = a[:2]",
+        "a = [object()]; b = [*a]",
+        "a = [random.Random(1)]; b = [*a]",
+        "a = b = ([],)",
+    ],
+)
+def test_two_variables_that_share_an_object_are_named_once(notices, source):
+    (line,) = notices(source)
+    assert line.startswith("otp: a and b share an object")
+    assert "otp.ProcessPoolExecutor" in line
+
+
+def test_the_attributes_of_classes_are_variables_too(notices):
+    (line,) = notices("class a: table = []\nclass b: table = a.table")
+    assert line.startswith("otp: a.table and b.table share an object")
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "a = [Item()]; b = [Item()]",
+        "a = b = [Item()]",
+        "first = Item(); a = [first]; b = {first}",
+        "a = [Item()]; b = 1; unused = [*a]",
+        "a = ['text', 1.5, (1, 2), frozenset('a'), re.compile('a'), Item, len, None]; b = [*a]",
+        "a = [numpy.sin, numpy.dtype('f4'), logging.getLogger('a'), os.environ]; b = [*a]",
+        "a = [zoneinfo.ZoneInfo('UTC'), enum.Enum('Suit', 'HEARTS').HEARTS, ...]; b = [*a]",
+        "a = [random.random, numpy.random.normal, dataclasses.MISSING]; b = [*a]",
+        "from random import randint as a, seed as b",
+        "a = numpy.zeros(3); b = numpy.ones(3)",
+        "def make(items): return lambda: items, lambda: len(items)\na, b = make([Item()])",
+        "@dataclasses.dataclass\nclass a: n: int = 0\n@dataclasses.dataclass\nclass b(a): pass",
+        "a = numpy.frombuffer(bytearray(8)); b = (ctypes.c_int * 3)()",
+        "numpy.zeros(8).tofile('f'); a, b = (numpy.memmap('f', mode=mode) for mode in 'rc')",
+        "a = numpy.frombuffer(mmap.mmap(-1, 8, flags=mmap.MAP_PRIVATE))",
+    ],
+)
+def test_copies_that_do_no_harm_are_not_mentioned(notices, source):
+    assert notices(source) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "a = numpy.memmap('f', mode='w+', shape=8)",
+        "a = {'rows': numpy.memmap('f', mode='w+', shape=8)[2::2]}",
+        "a = numpy.ndarray(1, buffer=mmap.mmap(-1, 8))",
+        "a = numpy.frombuffer(multiprocessing.RawArray('d', 4))",
+        "a = memoryview(mmap.mmap(-1, 8))",
+        "a = ctypes.c_int.from_buffer(mmap.mmap(-1, 8))",
+    ],
+)
+def test_a_variable_in_shared_memory_is_named_once(notices, source):
+    (line,) = notices(source)
+    assert line.startswith("otp: a stands for a mapped file or shared memory")
+
+
+def test_the_environment_hides_the_notices(notices, monkeypatch):
+    monkeypatch.setenv("OTP_SCRIPT_NOTICES", "0")
+    assert notices("a = [numpy.memmap('f', mode='w+', shape=8)]; b = [*a]") == []
+
+
+def test_an_object_with_one_owner_is_not_kept_alive(notices):
+    notices("a = [Item() for _ in range(30_000)]")
+    items = sys.modules["__main__"].a
+    first = weakref.ref(items.pop(0))
+    gc.collect()
+    assert first() is None

@@ -1,0 +1,204 @@
+"""What sending by value must not get wrong in silence, in executors, tasks and actors alike."""
+
+import sys
+
+import pytest
+
+from tests.otp.programs import run_python, write
+
+EVERYWHERE = """
+import otp
+
+class Runner(otp.Actor):
+    def run(self, function, *arguments):
+        return function(*arguments)
+
+def everywhere(function, *arguments):
+    children = [otp.ChildSpec(name, Runner) for name in "ab"] + [otp.task_supervisor("tasks")]
+    with otp.start(otp.Supervisor("root", children)) as node, otp.Executor(1) as executor:
+        return [
+            node.ref(Runner, "a").run(function, *arguments),
+            node.ref(Runner, "b").run(function, *arguments),
+            node.start_task(function, *arguments).result(60),
+            executor.submit(function, *arguments).result(60),
+        ]
+"""
+
+GENERATORS = """
+import dataclasses, functools, random as module, numpy
+from random import random, seed
+from numpy.random import normal
+
+@dataclasses.dataclass
+class Draw:
+    value: float = dataclasses.field(default_factory=module.random)
+
+uniform = functools.partial(module.uniform, 0, 1)
+modern = numpy.random.Generator(numpy.random.get_bit_generator())
+private = module.Random(3)
+
+def draws(argument):
+    return random(), normal(), Draw().value, uniform(), modern.random(), argument()
+
+def both(argument):
+    first = draws(argument)
+    seed(7), numpy.random.seed(7)
+    return first, draws(argument), private.getstate()
+
+results = everywhere(both, module.random)
+seed(7), numpy.random.seed(7)
+expected = draws(module.random)
+assert len({number for first, _, _ in results for number in first}) == 4 * 6, results
+assert all(seeded == expected for _, seeded, _ in results), results
+assert all(state == private.getstate() for _, _, state in results)
+
+with otp.Executor(1) as executor:  # nothing here is pickled by value
+    assert executor.submit(random).result(60) != executor.submit(random).result(60)
+"""
+
+LOCAL_CLASSES = """
+import enum, msgspec
+
+def main():
+    made = []
+
+    class Order:
+        count = 0
+        def __init__(self):
+            made.append(1)
+
+    class Suit(enum.Enum):
+        HEARTS = 1
+        def note(self):
+            made.append(1)
+
+    class Refused(Exception):
+        def note(self):
+            made.append(1)
+
+    def change(order):
+        seen, Order.count = Order.count, 99
+        return order, Suit.HEARTS, Refused(), seen
+
+    def refuse():
+        raise Refused
+
+    for order, suit, _, _ in everywhere(change, Order()):
+        assert type(order) is Order and suit is Suit.HEARTS
+    with otp.Executor(1) as executor:
+        assert type(executor.submit(refuse).exception(60)) is Refused
+        for Order.count in (1, 2):  # a worker's copy still follows the program
+            assert executor.submit(change, None).result(60)[3] == Order.count
+
+    Order(), Suit.HEARTS.note(), Refused().note()
+    assert (len(made), Order.count) == (4, 2), (made, Order.count)
+
+main()
+"""
+
+SHARING = """
+import sys, otp
+rows = [{"n": 1}]
+by_name = {"first": rows[0]}
+def is_same(_=None):
+    return by_name["first"] is rows[0]
+class Shop(otp.Actor):
+    def look(self):
+        return is_same()
+
+with otp.Executor(1, initializer=is_same, run_script=False) as executor:
+    executor.submit(is_same).result(60)
+print("after the quiet one", file=sys.stderr)
+"""
+
+LAZY = """
+__lazy_modules__ = ["decimal"]
+import decimal, sys, xml
+lazy import xml.dom.minidom
+lazy import shop.prices, shop.stock
+lazy import shop.stock as goods
+lazy import missing_option, noisy
+lazy from fractions import Fraction as Ratio
+lazy from shop import loaded
+
+def work():
+    if not sys.argv:
+        missing_option.use(noisy)
+    node = xml.dom.minidom.parseString("<a/>").documentElement
+    numbers = [shop.prices.TEA, shop.stock.TEA, goods.TEA, *(Ratio(n, 2) for n in [1])]
+    return node.tagName, numbers, decimal.Decimal(1), sorted(loaded), "noisy" in sys.modules
+
+class Worker(otp.Actor):
+    def work(self):
+        return work()
+
+with otp.start(otp.Supervisor("root", [otp.ChildSpec("worker", Worker)])) as node:
+    assert "shop" not in sys.modules
+    results = [node.ref(Worker, "worker").work(), *everywhere(work)]
+assert "shop" not in sys.modules
+shop.stock  # now the variable is the package, and `shop.prices` is still to be imported
+with otp.Executor(1) as executor:
+    results.append(executor.submit(work).result(60))
+assert results == [work()] * 6, results
+"""
+
+
+def test_the_generators_of_modules_are_those_of_the_worker(tmp_path):
+    done = run(tmp_path, EVERYWHERE + GENERATORS)
+    assert done.stderr == ""
+
+
+def test_a_result_changes_no_class_of_the_program(tmp_path):
+    run(tmp_path, EVERYWHERE + LOCAL_CLASSES)
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "with otp.Executor(1) as executor: [*executor.map(is_same, range(3))]",
+        pytest.param(
+            "otp.start(otp.Supervisor('root', [otp.ChildSpec('shop', Shop)])).stop()",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "with otp.start(otp.Supervisor('root', [otp.task_supervisor('tasks')])) as node:\n"
+            "    node.start_task(is_same).result(60)",
+            marks=pytest.mark.long,
+        ),
+    ],
+    ids=["executor", "actor", "task"],
+)
+def test_a_shared_object_gets_one_line_unless_the_executor_is_quiet(tmp_path, use):
+    before, notice = run(tmp_path, SHARING + use).stderr.splitlines()
+    assert before == "after the quiet one"
+    assert notice.startswith("otp: by_name and rows share an object")
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
+def test_lazy_imports_work_and_stay_lazy(tmp_path):
+    (tmp_path / "shop").mkdir()
+    write(tmp_path, noisy_py="raise SystemExit('noisy was imported')")
+    (tmp_path / "shop/__init__.py").write_text("loaded = []")
+    part = "import shop; shop.loaded.append(__name__); TEA = {}"
+    write(tmp_path / "shop", prices_py=part.format(3), stock_py=part.format(4))
+    run(tmp_path, EVERYWHERE + LAZY)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
+def test_all_imports_can_be_lazy(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")
+    program = """
+import json, no_such_module
+def work():
+    return json.dumps([1])
+assert everywhere(work) == ["[1]"] * 4
+assert "CallTimeout" in otp.__all__
+"""
+    run(tmp_path, EVERYWHERE + program)
+
+
+def run(folder, source):
+    write(folder, program_py=source)
+    done = run_python("program.py", cwd=folder)
+    assert done.returncode == 0, done.stderr
+    return done
