@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import urllib.request
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -17,6 +18,7 @@ import otp
 from benchmarks.age.workers import AsyncDesk, Desk
 from otp.mailroom.direct_calls import EXITS_MAX
 from otp.mailroom.stats.meters import FORMER_ADDRESSES_MAX
+from otp.tasks.runner import FUNCTIONS_MAX
 from otp.updates.queue import UPDATES_MAX
 from tests.support.ports import ports_in_a_row
 
@@ -192,3 +194,15 @@ def deploys(folder: Path) -> Iterator[Step]:
                 node.restart_child("/", "shop")
 
         yield step
+
+
+@operation("an executor runs a new partial", fills_after=FUNCTIONS_MAX)
+def partials(folder: Path) -> Iterator[Step]:
+    with otp.Executor(1) as executor:
+        yield lambda number: executor.submit(partial(pow, number, exp=2)).result(SECONDS_MAX)
+
+
+@operation("an executor runs a new lambda", fills_after=FUNCTIONS_MAX)
+def lambdas(folder: Path) -> Iterator[Step]:
+    with otp.Executor(1) as executor:
+        yield lambda number: executor.submit(lambda: number).result(SECONDS_MAX)

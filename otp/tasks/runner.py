@@ -10,6 +10,7 @@ import sys
 import time
 import traceback
 import warnings
+from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -43,6 +44,8 @@ PLAIN = frozenset([bool, int, float, type(None)])
 """Types of small results, which need no care. This makes tiny tasks faster."""
 FUNCTIONS_BYTES_MAX = 16 * 1024 * 1024
 """Functions that a process keeps for later calls, as the size of their pickles."""
+FUNCTIONS_MAX = 4096
+"""The same as a number: a program may make a new partial or lambda for each call."""
 
 
 def encode_result(
@@ -104,8 +107,9 @@ class Runner(GenServer):
     def __init__(self, owner: str | None = None) -> None:
         self.result: bytes | Pickled = b""
         self.number = 0  # of the call with this result
-        self.functions: dict[bytes, _Known] = {}
-        """The last functions, by their digests or pickles."""
+        self.functions: OrderedDict[bytes, _Known] = OrderedDict()
+        """By their digests or pickles. The least recently used one is first."""
+        self._functions_bytes = 0
         script.on_release.append(self._forget)
         if owner:
             self._process.exit_with(owner)
@@ -127,6 +131,7 @@ class Runner(GenServer):
         key = request.digest or request.function
         if key not in self.functions and not self._load(key, request.function):
             return UNKNOWN_FUNCTION
+        self.functions.move_to_end(key)  # a function in use keeps what it has captured
         result, error = encode_result(self._call, key, request)
         self.number, self.result = request.number, result if request.number else b""
         if request.is_last:
@@ -146,7 +151,7 @@ class Runner(GenServer):
         return function(*arguments, **keywords)
 
     def _load(self, key: bytes, pickled: bytes | Pickled) -> bool:
-        """Loads a function. Forgets the oldest ones, if they need too much memory.
+        """Loads a function. Forgets the least recently used ones, if there is no room.
 
         Returns False if this process needs the function again, with all its variables.
         """
@@ -166,15 +171,20 @@ class Runner(GenServer):
         else:
             size = len(pickled)
         size = max(0, size - (program.received - received))  # variables of the script stay
-        while known and size + sum(other.size for other in known.values()) > FUNCTIONS_BYTES_MAX:
-            del known[next(iter(known))]
+
+        self._functions_bytes += size
+        while known and (
+            self._functions_bytes > FUNCTIONS_BYTES_MAX or len(known) >= FUNCTIONS_MAX
+        ):
+            _, unused = known.popitem(last=False)
+            self._functions_bytes -= unused.size
         known[key] = _Known(function, size, b"" if is_code else pickled, program.id)
         return True
 
     def _forget(self, program: str) -> None:
         """Drops the functions of a script that its host has freed."""
         for key in [key for key, known in self.functions.items() if known.program == program]:
-            del self.functions[key]
+            self._functions_bytes -= self.functions.pop(key).size
         script.leave(program)
 
     def handle_cast(self, message: ReleaseTask) -> None:
