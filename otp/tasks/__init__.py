@@ -1,9 +1,11 @@
-"""Runs ordinary functions in supervised processes, for `otp.Executor` and tasks.
+"""Runs ordinary functions in supervised processes, for executors and tasks.
 
-Start with `executor`, the public interface. It queues calls for the thread in `pool_calls`, which
-`pool` extends with direct connections if the executor has its own node. `runner` executes the calls
-in a worker. `chunks` batches the items of a `map`. `generators` streams results, and `open_streams`
-keeps them from holding up a shutdown. `script_run` runs the program's script in the workers, and
-`lost_setup` says when a script needs that. `program_logging` forwards log records to the caller,
-with the modules `log_*`. `crashes` has the error for a worker that dies.
+Start with `executor`, the public interface, which `process_pool` offers in place of the standard
+pool. It queues calls for the thread in `pool_calls`, which `pool` extends with direct connections
+if the executor has its own node. `runner` executes the calls in a worker.
+
+`chunks` batches the items of a `map`. `generators` streams results, and `open_streams` keeps them
+from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`
+says when a script needs that. `program_logging` forwards log records to the caller, with the
+modules `log_*`. `crashes` has the error for a worker that dies.
 """

@@ -65,9 +65,9 @@ T = TypeVar("T")
 
 
 class Executor(futures.Executor):
-    """Runs functions in the processes of a worker pool, as `ProcessPoolExecutor` does.
+    """Runs functions in the processes of a worker pool, which need not run your script.
 
-        with otp.Executor(4) as executor:                # instead of ProcessPoolExecutor(4)
+        with otp.Executor(4) as executor:
             squares = list(executor.map(square, range(100)))
 
     If a process crashes, only the call that it was running fails, with `TaskFailed`, and the pool
@@ -84,11 +84,11 @@ class Executor(futures.Executor):
     `preload=["scipy.optimize"]` imports these modules once, in the node, so that no process has to
     import them, not even after a crash. If one does not exist, a call raises `StartError`.
 
-    By default, workers get the functions and variables that a call needs, and never run your
-    script. With `run_script=True`, each runs the script's top level first, and takes them from
-    there, as with "spawn". That is for a script that configures modules or imports plug-ins. It
-    needs `if __name__ == "__main__":`, or a call raises `StartError`. If a script seems to need
-    this option, the executor says so on stderr, unless you pass `run_script=False`.
+    By default, workers get the functions and variables that a call needs, each variable as a copy
+    of its own, and never run your script. That suits notebooks, and scripts that have no guard or
+    set their variables below it. Other programs should use `otp.ProcessPoolExecutor`, which is this
+    class with `run_script=True`: each worker runs the script's top level first, as with "spawn". If
+    a script seems to need that, the executor says so on stderr, unless you pass `run_script=False`.
 
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
@@ -99,6 +99,8 @@ class Executor(futures.Executor):
     run. The next call starts a new thread, and new processes. An exception in one of your
     callbacks, log handlers or log filters is printed, and fails no call.
     """
+
+    _name = "otp.Executor"  # for errors
 
     def __init__(
         self,
@@ -177,7 +179,7 @@ class Executor(futures.Executor):
                 "this module is being imported by a worker; only call the executor "
                 "inside a function"
             )
-            future.set_exception(StartError(who="otp.Executor", reason=text))
+            future.set_exception(StartError(who=self._name, reason=text))
             return future
         try:
             packed, data = pack_call(function, arguments, keywords, self._snapshot())
@@ -397,7 +399,7 @@ class Executor(futures.Executor):
         """Starts the executor's own node. Raises StartError."""
         _stop_unguarded_script()
         for problem in filter(None, map(importer.missing_module, self._preload)):
-            raise StartError(who="otp.Executor", reason=f"preload: {problem}")
+            raise StartError(who=self._name, reason=f"preload: {problem}")
         check_can_start()  # before the steps that need Linux
 
         logging_setup = log_setup.program_arguments()
@@ -405,7 +407,7 @@ class Executor(futures.Executor):
         if self._last_snapshot.runs:
             from otp.tasks import script_run
 
-            arguments = script_run.with_script(arguments)
+            arguments = script_run.with_script(arguments, self._name)
         elif self._run_script is None and not self._preload and "initializer" not in arguments:
             lost_setup.mention_once()
 

@@ -1,4 +1,4 @@
-"""`Executor(run_script=True)`: each worker runs the top level of the script, as with "spawn".
+"""`ProcessPoolExecutor` and `run_script=True`: workers run the top level, as with "spawn".
 
 The script runs under the name `__mp_main__`, so its guard is false. It runs in the worker's module
 for this program (see `otp.core.script`), where references to its functions and classes lead.
@@ -44,6 +44,8 @@ class ScriptRun(NamedTuple):
     module: str
     code: bytes
     setup: bytes | Pickled
+    who: str
+    """The executor's class, for errors."""
 
     def run(self) -> dict[str, Any]:
         """Runs the top level in this worker. Returns the arguments that had to wait for it."""
@@ -83,7 +85,8 @@ class ScriptRun(NamedTuple):
 
     def missing_guard(self, stop: Unguarded) -> StartError:
         """Returns the error for a top level that has called an executor."""
-        return _guard_error(f"its top level{self.place_of(stop)} calls an executor in each worker")
+        problem = f"its top level{self.place_of(stop)} calls an executor in each worker"
+        return _guard_error(self.who, problem)
 
     def place_of(self, error: BaseException) -> str:
         """Returns the line of the top level that has raised this, in parentheses, or nothing."""
@@ -93,12 +96,13 @@ class ScriptRun(NamedTuple):
         return ""
 
 
-def _guard_error(problem: str) -> StartError:
+def _guard_error(who: str, problem: str) -> StartError:
     text = (
-        f"run_script=True runs the script again, but {problem}; "
-        "move the code that starts the work below `if __name__ == '__main__':`"
+        f"the workers run the script again, but {problem}; "
+        "move the code that starts the work below `if __name__ == '__main__':`, "
+        "or use a plain otp.Executor, which does not run the script"
     )
-    return StartError(who="otp.Executor", reason=text)
+    return StartError(who=who, reason=text)
 
 
 # ---------------------------------------------------------------- in the program
@@ -125,16 +129,16 @@ def _location() -> tuple[str, str]:
     return str(file), getattr(main.__spec__, "name", "")
 
 
-def with_script(arguments: dict[str, Any]) -> dict[str, Any]:
+def with_script(arguments: dict[str, Any], who: str) -> dict[str, Any]:
     """Returns the arguments for workers that run the script first. Raises StartError."""
     file, module = _location()
     try:
         code = _compile(file, module)
     except (OSError, ImportError, SyntaxError, ValueError) as error:
-        text = f"run_script=True, but {file} cannot be loaded any more: {error}"
-        raise StartError(who="otp.Executor", reason=text) from error
+        text = f"the workers run the script again, but {file} cannot be loaded any more: {error}"
+        raise StartError(who=who, reason=text) from error
     if not _has_guard(code):
-        raise _guard_error(f"{file} has no guard")
+        raise _guard_error(who, f"{file} has no guard")
 
     # The workers must not unpickle these before the script has run.
     late = {name: value for name, value in arguments.items() if name in _SETUP_NAMES}
@@ -142,12 +146,12 @@ def with_script(arguments: dict[str, Any]) -> dict[str, Any]:
         setup = pickling.refer(late)[0]
     except Exception as error:  # pickling runs user code
         text = f"the initializer, its arguments or the finalizer cannot be pickled: {error}"
-        raise StartError(who="otp.Executor", reason=text) from error
+        raise StartError(who=who, reason=text) from error
 
     sys.modules[WORKER_MAIN] = sys.modules[MAIN]  # the classes of results have this module
     if not module:
         file = os.path.normpath(file)  # as "spawn" does after `python ./job.py`
-    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup)
+    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup, who)
     others = {name: value for name, value in arguments.items() if name not in late}
     return others | {"script_run": run}
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent import futures
+
 import otp
 import otp.aio
 
@@ -24,3 +26,11 @@ async def also_wrong(node: otp.aio.AsyncNode) -> None:
     """The same with asyncio."""
     number: int = await node.call("cache", Get)  # type: ignore[assignment]
     print(number)
+
+
+def with_a_pool(workers: int) -> futures.ProcessPoolExecutor:
+    """Ours has the type of the standard pool, and keeps the types of calls."""
+    pool = otp.ProcessPoolExecutor(workers, call_timeout="long")  # type: ignore[arg-type]
+    text: str = pool.submit(len, "abc").result()  # type: ignore[assignment]
+    print(text)
+    return pool

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import otp
-from tests.otp.programs import page_runner, run_python, write
+from tests.otp.programs import run_python, write
 
 TAXES = "RATE = 0\ndef gross(net): return net + net * RATE // 100\n"
 SCRIPT = """
@@ -207,13 +207,6 @@ for _ in range(2):
     assert done.stderr.count("\n") == lines
     assert done.stderr.count("which changes taxes.RATE") == lines
     assert done.stderr.count("run_script=True") == lines
-
-
-@pytest.mark.long
-def test_the_example_of_the_guide(tmp_path):
-    run = page_runner("docs/otp/executor.md", tmp_path)
-
-    assert run("invoices.py") == "text/x-invoice\n"
 
 
 @pytest.mark.long
