@@ -2,9 +2,6 @@
 
 "spawn" runs the top level again in each worker. `otp.Executor` sends only the variables that a
 function mentions, so a change to a module, or the import of a plug-in, is missing there.
-
-Every executor's start pays for this check, and parsing 2,000 lines would add a tenth to its time.
-So the script is first cut into top-level statements as text, and only a few of them are parsed.
 """
 
 from __future__ import annotations
@@ -27,6 +24,7 @@ SCRIPT_BYTES_MAX = 1_000_000
 _ARRIVES = ("os.environ", "os.environb", "sys.path", "sys.argv", "__main__", "__mp_main__")
 """Workers get these as they are at the first call. The last two are the script's own variables."""
 _HARMLESS_IMPORTS = sys.stdlib_module_names | {"otp", "__main__"}
+_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 _checked: dict[str, object] = {}
 """The scripts that this process has looked at, by their paths."""
@@ -99,12 +97,12 @@ def notice(path: str, lines: dict[int, str]) -> str:
             listed += ", ..."
         also = f" (nor line {listed})"
 
-    advice = "Pass run_script=True to run the script's top level in each worker"
+    advice = "To run the top level in each worker, use otp.ProcessPoolExecutor or run_script=True"
     if os.path.basename(path) == "__main__.py":
-        advice = "run_script=True skips a __main__.py, so repeat this setup in an initializer"
+        advice = "Workers never run a __main__.py, so repeat this setup in an initializer"
     return (
         f"otp.Executor: workers do not run line {first} of {path}, which {lines[first]}{also}. "
-        f"{advice}, or pass run_script=False to hide this notice.\n"
+        f"{advice}. To hide this notice, pass run_script=False.\n"
     )
 
 
@@ -114,142 +112,49 @@ def lost_lines(
     """Returns what each line with setup does, by number: assignments first, as imports may be idle.
 
     `variables` are the script's, and `modules` is `sys.modules`. They say which names are modules,
-    and which imports have run. Raises SyntaxError if it meets an invalid statement.
+    and which imports have run. Raises SyntaxError, and RecursionError for very deep nesting.
     """
-    statements = list(_statements(source))
+    tree = ast.parse(source)
     top_level = _TopLevel(variables, modules)
-    for statement in statements:
-        if top_level.may_depend_on(statement):
-            top_level.read(ast.parse(statement.text).body, statement.lines_above)
+    top_level.read(tree.body)
 
-    mentions = _Mentions(statements)
-    assignments = sorted(top_level.lost_assignments(mentions))
-    imports = sorted(top_level.lost_imports(mentions))
+    in_definitions, elsewhere = _mentioned_names(tree)
+    assignments = sorted(top_level.lost_assignments(in_definitions))
+    imports = sorted(top_level.lost_imports(in_definitions | elsewhere))
     lines: dict[int, str] = {}
     for number, effect in assignments + imports:
         lines.setdefault(number, effect)
     return lines
 
 
-# ---------------------------------------------------------------- the script as text
-
-# No possessive quantifiers: with a lookahead, they match wrongly before Python 3.11.5.
-_STRING_OR_COMMENT = re.compile(
-    r"#.*"
-    r'|"""[^"\\]*(?:(?:\\[\s\S]|"(?!""))[^"\\]*)*"""'
-    r"|'''[^'\\]*(?:(?:\\[\s\S]|'(?!''))[^'\\]*)*'''"
-    r'|"[^"\\\n]*(?:\\[\s\S][^"\\\n]*)*"'
-    r"|'[^'\\\n]*(?:\\[\s\S][^'\\\n]*)*'"
-)
-_UNINDENTED = re.compile(r"\n(?<!\\\n)(?=\S)(?!(?:else|elif|except|finally)\b)|\Z")
-_IMPORT = re.compile(r"(?:from\b[\w. \\\n]*?)?\bimport\b(?:\([^)]*\)|\\\n|[^\n;])*")
-_ASSIGNS_BY_WORD = re.compile(r"(?:del|for|as|attr)\b")
-_SEPARATORS = bytes.maketrans(b"!\"%&')*+,-/:;<=>@[\\]^`{|}~", b" " * 26)
+# ---------------------------------------------------------------- the names that a script uses
 
 
-class _Statement(NamedTuple):
-    """A statement of the top level, with its whole body."""
+def _mentioned_names(tree: ast.Module) -> tuple[set[str], set[str]]:
+    """Returns the dotted names in functions and classes, and those in the rest of the script.
 
-    lines_above: int
-    text: str
-    code: str
-    """The same with blanks for strings and comments."""
+    The imports of the top level do not count.
+    """
+    in_definitions: set[str] = set()
+    elsewhere: set[str] = set()
+    todo: list[tuple[ast.AST, set[str]]] = [(tree, elsewhere)]
+    while todo:  # no recursion, since a long sum is a deep tree
+        node, names = todo.pop()
+        if isinstance(node, _DEFINITIONS):
+            names = in_definitions
 
-    def is_definition(self) -> bool:
-        return self.code.startswith(("def ", "async def ", "class ", "@"))
-
-
-def _statements(source: str) -> Iterator[_Statement]:
-    code = _STRING_OR_COMMENT.sub(_blank, source)
-    start = end = lines_above = open_brackets = 0
-    for found in _UNINDENTED.finditer(code):
-        part = code[end : found.end()]
-        end = found.end()
-        open_brackets += part.count("(") + part.count("[") + part.count("{")
-        open_brackets -= part.count(")") + part.count("]") + part.count("}")
-        if open_brackets > 0 and end < len(code):
-            continue
-
-        text = source[start:end]
-        yield _Statement(lines_above, text, code[start:end])
-        lines_above += text.count("\n")
-        start = end
-
-
-def _blank(found: re.Match[str]) -> str:
-    text = found[0]
-    if text[0] == "#":
-        return " " * len(text)
-    return "'".ljust(len(text))  # a statement may begin with a string
-
-
-def _words(code: str) -> set[str]:
-    """Returns the dotted names in code. Those that are called end in "("."""
-    return set(code.encode().translate(_SEPARATORS).decode().replace("(", "( ").split())
-
-
-def _possible_targets(code: str) -> str:
-    """Returns the beginning of a statement, up to the last place where it may assign."""
-    if _ASSIGNS_BY_WORD.search(code):
-        return code
-    before = code.rpartition("=")[0]
-    while before.count("(") > before.count(")"):  # that was a keyword argument
-        before = before.rpartition("(")[0].rpartition("=")[0]
-    return before
-
-
-def _with_parents(names: Iterable[str]) -> set[str]:
-    """Returns "a.b" and "a" for "a.b"."""
-    found = set()
-    for whole in names:
-        name = whole.rstrip("(")
-        while name and name not in found:
-            found.add(name)
-            name = name.rpartition(".")[0]
-    return found
-
-
-class _Mentions:
-    """The names that a script uses anywhere, other than in the imports of its top level."""
-
-    def __init__(self, statements: list[_Statement]) -> None:
-        self._statements = statements
-        self._names: set[str] | None = None
-
-    def has_any(self, names: set[str]) -> bool:
-        if self._names is None:
-            self._names = _with_parents(_words("\n".join(map(_use_of_names, self._statements))))
-        if not names.isdisjoint(self._names):
-            return True
-
-        # Only the parser can tell an annotation from any other string.
-        last_parts = {name.rpartition(".")[2] for name in names}
-        for statement in self._statements:
-            text, code = statement.text, statement.code
-            if any(part in text and text.count(part) > code.count(part) for part in last_parts):
-                quoted = " ".join(_code_in_strings(ast.parse(text)))
-                if not names.isdisjoint(_with_parents(_words(quoted))):
-                    return True
-        return False
-
-    def is_in_definition(self, name: str) -> bool:
-        code = "\n".join(one.code for one in self._statements if one.is_definition())
-        return name in _with_parents(_words(code))
-
-
-def _use_of_names(statement: _Statement) -> str:
-    if statement.is_definition() or "import" not in statement.code:
-        return statement.code
-    return _IMPORT.sub("", statement.code)
-
-
-def _code_in_strings(tree: ast.AST) -> Iterator[str]:
-    """Yields the expressions whose strings contain names of the script."""
-    for node in ast.walk(tree):
         match node:
-            case (
-                ast.expr(conversion=_, value=part)  # type: ignore[misc]  # in an f- or t-string
-                | ast.arg(annotation=ast.expr() as part)
+            case ast.Constant():
+                continue
+            case ast.Name(name):
+                names.add(name)
+                continue
+            case ast.Attribute():
+                names.add(_dotted_name(node))
+            case ast.Import() | ast.ImportFrom() if names is in_definitions:
+                names |= _words(node)
+            case (  # strings in these places contain names
+                ast.arg(annotation=ast.expr() as part)
                 | ast.FunctionDef(returns=ast.expr() as part)
                 | ast.AsyncFunctionDef(returns=ast.expr() as part)
                 | ast.Assign(targets=[ast.Name("__all__")], value=part)
@@ -258,7 +163,34 @@ def _code_in_strings(tree: ast.AST) -> Iterator[str]:
                 | ast.AnnAssign(annotation=part)
                 | ast.Call(ast.Name("cast" | "eval") | ast.Attribute(attr="cast"), [part, *_])
             ):
-                yield ast.unparse(part)
+                names |= _words(part)
+        todo += [(child, names) for child in ast.iter_child_nodes(node)]
+    return in_definitions, elsewhere
+
+
+def _dotted_name(node: ast.expr) -> str:
+    """Returns "a.b.c", or ".c" for `f().c`."""
+    path = ""
+    while isinstance(node, ast.Attribute):
+        path = f".{node.attr}{path}"
+        node = node.value
+    return getattr(node, "id", "") + path
+
+
+def _words(node: ast.AST) -> set[str]:
+    """Returns the dotted names in some code and in its strings, with their parents."""
+    return _with_parents(re.findall(r"[\w.]+", ast.unparse(node)))
+
+
+def _with_parents(names: Iterable[str]) -> set[str]:
+    """Returns "a.b" and "a" for "a.b"."""
+    found = set()
+    for whole in names:
+        name = whole
+        while name and name not in found:
+            found.add(name)
+            name = name.rpartition(".")[0]
+    return found
 
 
 # ---------------------------------------------------------------- what "spawn" would run
@@ -302,45 +234,33 @@ class _TopLevel:
         self._conditions = {"TYPE_CHECKING": False}
         """Variables whose value in a worker is known, as after `MAIN = __name__ == "__main__"`."""
 
-    def may_depend_on(self, statement: _Statement) -> bool:
-        """Whether a statement is worth parsing."""
-        code = statement.code
-        if statement.is_definition():
-            return False
-        if statement.text.startswith(('if __name__ == "__main__":', "if __name__ == '__main__':")):
-            return "\nel" in code
-        if "import" in code or "__name__" in code:
-            return True
-        words = _words(_possible_targets(code))
-        return any(word[-1] != "(" and word.partition(".")[0] in self._origins for word in words)
-
-    def read(self, nodes: Iterable[ast.AST], above: int, *, is_only_there: bool = False) -> None:
+    def read(self, nodes: Iterable[ast.AST], *, is_only_there: bool = False) -> None:
         """Follows statements in their order. `is_only_there` means that the program skips them."""
         for node in nodes:
             match node:
                 case ast.Call(ast.Name("setattr" | "delattr"), [owner, ast.expr() as key, *_]):
                     attribute = key.value if isinstance(key, ast.Constant) else ""
-                    self._assign(ast.Attribute(owner, str(attribute)), above + node.lineno)
-                case ast.Call() | ast.Lambda():
-                    continue  # most nodes are in calls, where hardly anybody assigns
-                case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
+                    self._assign(ast.Attribute(owner, str(attribute)), node.lineno)
+                case ast.Call() | ast.Lambda() | ast.BinOp() | ast.Dict() | ast.Constant():
+                    continue  # most nodes are in these, where hardly anybody assigns
+                case _ if isinstance(node, _DEFINITIONS):
                     continue
                 case ast.If(test) if (is_true := self._in_worker(test)) is not None:
                     branch = node.body if is_true else node.orelse
                     is_guard = "__name__" in ast.unparse(test)
-                    self.read(branch, above, is_only_there=is_only_there or is_guard)
+                    self.read(branch, is_only_there=is_only_there or is_guard)
                     continue
                 case ast.Assign([ast.Name(name)], ast.Compare() as test):
                     if (is_true := self._in_worker(test)) is not None:
                         self._conditions[name] = is_true
                 case ast.Import() | ast.ImportFrom():
                     for alias in node.names:
-                        self._import(node, alias, above + alias.lineno, is_only_there)
+                        self._import(node, alias, alias.lineno, is_only_there)
                 case ast.Name(name, ast.Store()) if name not in self._module_variables:
                     self._origins.pop(name, None)
                 case ast.Attribute() | ast.Subscript() if not isinstance(node.ctx, ast.Load):
-                    self._assign(node, above + node.lineno)
-            self.read(ast.iter_child_nodes(node), above, is_only_there=is_only_there)
+                    self._assign(node, node.lineno)
+            self.read(ast.iter_child_nodes(node), is_only_there=is_only_there)
 
     def _in_worker(self, test: ast.expr) -> bool | None:
         """Returns the value of a condition in a worker of "spawn", or None if it is not known."""
@@ -360,8 +280,8 @@ class _TopLevel:
                 if None not in values:
                     return not decisive
             case ast.Compare() | ast.Call():
-                words = _words(ast.unparse(test))
-                if "__name__" in _with_parents(words) and words & {"__main__", "__mp_main__"}:
+                words = _words(test)
+                if "__name__" in words and words & {"__main__", "__mp_main__"}:
                     operators = getattr(test, "ops", [None])
                     is_negated = isinstance(operators[0], ast.NotEq | ast.NotIn | ast.IsNot)
                     return ("__mp_main__" in words) != is_negated
@@ -411,19 +331,19 @@ class _TopLevel:
                     _Assignment(line, target.id, origin, target.id + path.rstrip("."))
                 )
 
-    def lost_assignments(self, mentions: _Mentions) -> Iterator[tuple[int, str]]:
+    def lost_assignments(self, in_definitions: set[str]) -> Iterator[tuple[int, str]]:
         for line, variable, origin, target in self._assignments:
             # After `from module import thing`, a function that mentions it gets a current copy.
             is_module = origin in self._modules or "." not in origin
             is_named = issubclass(type(self._variables.get(variable)), type | FunctionType)
-            if is_module or is_named or not mentions.is_in_definition(variable):
+            if is_module or is_named or variable not in in_definitions:
                 yield line, f"changes {target}"
 
-    def lost_imports(self, mentions: _Mentions) -> Iterator[tuple[int, str]]:
+    def lost_imports(self, mentioned: set[str]) -> Iterator[tuple[int, str]]:
         outside = [
             one for one in self._imports if one.module.partition(".")[0] not in _HARMLESS_IMPORTS
         ]
-        used = _with_parents(one.module for one in outside if mentions.has_any(one.names))
+        used = _with_parents(one.module for one in outside if one.names & mentioned)
         for line, module, _ in outside:
             if module not in used and not self._is_part_of(module, used):
                 yield line, f"imports {module}"

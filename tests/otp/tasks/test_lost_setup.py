@@ -1,6 +1,5 @@
 """The notice about setup at a script's top level: when it appears, and that it never fails."""
 
-import ast
 import io
 import os
 import subprocess
@@ -72,6 +71,7 @@ def check(source):
         "from taxes import Rules\nRules.strict = True  # lost\ndef f(): return Rules",
         "from taxes import TABLE\nTABLE['a'] = 1  # lost",
         "from taxes import TABLE\nTABLE['a'] = 1\ndef f(): return TABLE",
+        "from taxes import TABLE\nTABLE['a'] = 1\nif TABLE:\n    def f(): return TABLE",
         "import taxes\ntaxes = taxes.Rules()\ntaxes.rate = 1",
         "import taxes\nrules = taxes.Rules()\nrules.rate = taxes.RATE",
         "import taxes\ntable = {}\ntable[taxes.RATE] = 1",
@@ -99,6 +99,7 @@ def test_assignments(source):
         "import plugin  # lost\ndef f(x):\n    'Uses plugin.'\n    return x.plugin, x['plugin']",
         "import shop.taxes\nimport shop.plugin  # lost\nshop.taxes.gross(1)",
         "from shop import (\n    taxes,\n    plugin,  # lost\n)\ntaxes.gross(1)",
+        "import plugin  # lost\ndict(plugin=1)",
         "from .plugin import Rules  # lost",
         "from plugin import *  # lost",
         "try:\n    import plugin  # lost\nexcept ImportError:\n    pass",
@@ -164,14 +165,8 @@ def test_a_module_that_its_package_imports_is_not_lost(tmp_path, monkeypatch):
             sys.modules.pop(name, None)
 
 
-def test_the_functions_of_a_long_script_are_not_parsed(monkeypatch):
-    parsed = []
-    parse = ast.parse
-    functions = "def f(x):\n    'Adds taxes.'\n    return taxes.gross(x)\n" * 100
-    with monkeypatch.context() as patch:
-        patch.setattr(ast, "parse", lambda text: parsed.append(text) or parse(text))
-        check(f"import taxes\n{functions}x = dict(a=taxes.RATE, b=1)\n{GUARD}\n    {RATE}\n")
-    assert parsed == ["import taxes\n"]
+def test_a_long_sum_hides_nothing():
+    check(f"import taxes, shop\ntotal = shop.RATE{' + shop.RATE' * 1000}\n{RATE}  # lost")
 
 
 # ---------------------------------------------------------------- the line on stderr
@@ -200,7 +195,7 @@ def test_each_script_gets_one_line_that_names_the_target_and_the_option(as_main,
     lost_setup.mention_once()
     [line] = capsys.readouterr().err.splitlines()
     assert f"line 3 of {main.__file__}, which changes taxes.RATE (nor line 1)" in line
-    assert "run_script=True" in line
+    assert "otp.ProcessPoolExecutor or run_script=True" in line
 
     as_main(name="other.py")
     lost_setup.mention_once()
@@ -254,6 +249,7 @@ def test_the_line_has_a_limit(as_main, capsys):
         "# coding: latin-1\nimport taxes\ntaxes.RATE = 'é'\n".encode("latin-1"),
         "\ufeff\r\nimport taxes\r\ntaxes.RATE = 'é'".encode(),
         "'\f\u2028'\nimport taxes\ntaxes.RATE = 'é'\ntaxes.X = '\\d'\n".encode(),
+        b"\nimport taxes\ntaxes.RATE = 1\ndef f(x): return '\\d', 1if x else 2\n",
     ],
 )
 @pytest.mark.parametrize("action", ["error", "always"])
@@ -277,6 +273,7 @@ def test_encodings_and_warnings_change_nothing(as_main, capsys, content, action)
         (SCRIPT, "job.py", {"__file__": "<stdin>"}),
         (SCRIPT, "job.pyz", {"__file__": "job.pyz/__main__.py"}),
         (SCRIPT + b"import (", "job.py", {}),
+        pytest.param(SCRIPT + b"-" * 10_000 + b"1", "job.py", {}, id="too deep to parse"),
         (SCRIPT + b"\xff\0", "job.py", {}),
     ],
 )
