@@ -55,6 +55,11 @@ def examine(objects: list[Any], named: Container[int] = ()) -> Contents | None:
     counts = {key: sys.getrefcount(one) for key, one in unique.items()}
     owned = (key for key, count in counts.items() if count >= counts[0] + 2 and key not in named)
     shareable = {key: unique[key] for key in owned if _has_identity(unique[key])}
+    # pandas, for one, puts a list of the class into the state of each instance.
+    kinds = {cls for kind in {*map(type, unique.values())} for cls in kind.__mro__}
+    for cls in kinds if shareable else ():
+        for key in shareable.keys() & map(id, vars(cls).values()):
+            del shareable[key]
     return Contents(shareable, is_mapped) if shareable or is_mapped else None
 
 
@@ -130,7 +135,8 @@ def announce(variables: dict[str, Contents]) -> None:
 def _is_copied(value: Any) -> bool:
     """False for an object that pickles itself by its name, such as `numpy.sin`."""
     with suppress(Exception):  # pickling runs user code
-        return not isinstance(value.__reduce_ex__(5), str)
+        reduced = value.__reduce_ex__(5)
+        return not isinstance(reduced, str) and reduced[0] is not getattr
     return False
 
 

@@ -77,6 +77,8 @@ def test_the_attributes_of_classes_are_variables_too(notices):
         "a = [random.random, numpy.random.normal, dataclasses.MISSING]; b = [*a]",
         "from random import randint as a, seed as b",
         "a = numpy.zeros(3); b = numpy.ones(3)",
+        "a = [str.upper]; b = [*a]",
+        "import pandas; a, b = pandas.Series([1]), pandas.Series([2])",
         "def make(items): return lambda: items, lambda: len(items)\na, b = make([Item()])",
         "@dataclasses.dataclass\nclass a: n: int = 0\n@dataclasses.dataclass\nclass b(a): pass",
         "a = numpy.frombuffer(bytearray(8)); b = (ctypes.c_int * 3)()",
