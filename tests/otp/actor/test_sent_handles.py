@@ -210,6 +210,8 @@ def test_only_messages_take_a_handle(two):
         for save in (pickle.dumps, copy.copy, copy.deepcopy, log_values.dump):
             with raises(TypeError, "send its address"):
                 save(handle)
+    with raises(TypeError, "send the handle"):
+        pickling.dumps(clerk.echo)
     with pytest.raises(Broken) as caught:
         clerk.fail_with_handle()
     assert caught.value.code == 7
