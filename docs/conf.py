@@ -43,7 +43,7 @@ html_show_sphinx = False
 html_copy_source = False
 html_theme_options = {"navigation_with_keys": True}
 
-NAMES = "|".join(otp.__all__)
+NAMES = "|".join(sorted(otp._PUBLIC))
 NAME = rf"(?:{NAMES})(?:\.\w+)?"
 PUBLIC = re.compile(rf"otp\.({NAME})(?:\(\))?|((?=[A-Z]){NAME})")
 

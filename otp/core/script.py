@@ -67,6 +67,8 @@ class Snapshot:
     ) -> None:
         self.is_quiet = is_quiet
         """True if the program wants none of the `script_notices` for these workers."""
+        self.exams: dict[str, int] = {}
+        """How often each variable was examined for those notices."""
         self.runs = runs
         """The id of the program whose script these workers run. They need none of its variables."""
         self.is_for_running_workers = is_for_running_workers

@@ -8,6 +8,7 @@ stand for memory that other processes see.
 from __future__ import annotations
 
 import datetime
+import gc
 import itertools
 import logging
 import os
@@ -15,7 +16,7 @@ import pickle
 import re
 import sys
 import weakref
-from collections.abc import Container
+from collections.abc import Collection
 from contextlib import suppress
 from enum import Enum
 from types import CodeType, FunctionType, MethodType
@@ -28,6 +29,7 @@ from otp.core.script_content import CODE, FIXED
 PLAIN_ITEMS_MAX = 1_000
 """So many items of a large container of plain data are checked. Its pickler lists no objects."""
 _HARMLESS = FIXED | {frozenset, FunctionType, CodeType, MethodType, pickle.PickleBuffer}
+_CONTAINERS = frozenset({list, dict, set, tuple, bytearray})
 _BY_NAME = (*CODE, Enum, Reduced, logging.Logger, datetime.tzinfo, weakref.ref)
 """Classes whose objects a worker finds by their names, or that exist only for the pickle."""
 _SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s ", re.MULTILINE)
@@ -36,31 +38,47 @@ _SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s ", re.MULTILINE)
 class Contents(NamedTuple):
     """What was found among the first objects in a variable's pickle."""
 
-    shareable: dict[int, Any]
-    """The objects that another variable may have too, by their ids."""
+    shareable: set[tuple[int, str]]
+    """The ids and class names of the objects that another variable may have too. The objects
+    themselves must not be kept, since the program may be waiting for their end."""
     is_mapped: bool
 
 
-def examine(objects: list[Any], named: Container[int] = ()) -> Contents | None:
-    """Examines the objects that a pickler has met and dropped. None means that all is well.
+def examine(objects: list[Any], named: Collection[int] = ()) -> Contents | None:
+    """Examines the objects that a pickler has met and dropped, in their order.
 
-    `named` has the ids of global variables. These stay shared, since pickles refer to them.
+    `named` has the ids of global variables, to which pickles only refer. None means all is well.
     """
+    if os.environ.get("OTP_SCRIPT_NOTICES") == "0":
+        return None
     unique = {id(one): one for one in objects if type(one) not in _HARMLESS}
-    objects.clear()
-    is_mapped = _has_shared_memory([*unique.values()])
+    others = [one for one in unique.values() if type(one) not in _CONTAINERS]
+    is_mapped = _has_shared_memory(others)
+    constants = _constants(others, objects) if others else ()
+    del objects[:], others
 
-    # Only an object with two owners is kept alive here, so none that was made for the pickle.
-    unique[0] = []  # it has no owner, and shows how many references the counting adds
+    # An object that two variables share has two owners. One that was made for the pickle has none,
+    # and its id will soon be that of another object.
+    unique[0] = []  # this shows how many references the counting adds
     counts = {key: sys.getrefcount(one) for key, one in unique.items()}
-    owned = (key for key, count in counts.items() if count >= counts[0] + 2 and key not in named)
-    shareable = {key: unique[key] for key in owned if _has_identity(unique[key])}
-    # pandas, for one, puts a list of the class into the state of each instance.
-    kinds = {cls for kind in {*map(type, unique.values())} for cls in kind.__mro__}
-    for cls in kinds if shareable else ():
-        for key in shareable.keys() & map(id, vars(cls).values()):
-            del shareable[key]
+    least = counts[0] + 2
+    owned = {key for key, count in counts.items() if count >= least}.difference(named, constants)
+    shareable = {(key, type(unique[key]).__name__) for key in owned if _has_identity(unique[key])}
     return Contents(shareable, is_mapped) if shareable or is_mapped else None
+
+
+def _constants(some: list[Any], in_order: list[Any]) -> set[int]:
+    """Returns the ids of objects that belong to a library, and not to any variable."""
+    # If an object is pickled by its name, as `numpy.sin` is, its module or `getattr` comes next.
+    after = dict(zip(map(id, in_order[-2::-1]), in_order[:0:-1], strict=True))
+    ids = {key for key in map(id, some) if type(one := after.get(key)) is str or one is getattr}
+
+    # pandas puts a list of the class into each pickle, and numpy the dict of a shared dtype.
+    for base in {cls for kind in {*map(type, some)} for cls in kind.__mro__}:
+        ids.update(map(id, vars(base).values()))
+    dtype: Any = getattr(sys.modules.get("numpy"), "dtype", ())
+    fields = [one.fields for one in some if issubclass(type(one), dtype)]
+    return ids.union(map(id, gc.get_referents(*fields)))
 
 
 def examine_plain(container: Any) -> Contents | None:
@@ -82,7 +100,14 @@ def _has_identity(value: Any) -> bool:
 
 def _has_shared_memory(objects: list[Any]) -> bool:
     """Whether other processes would see a write to one of these. Only the kernel can tell."""
-    if addresses := [*filter(None, map(_borrowed_address, objects))]:
+    array: Any = getattr(sys.modules.get("numpy"), "ndarray", memoryview)
+    kinds = {
+        kind
+        for kind in {*map(type, objects)}
+        if issubclass(kind, array | memoryview) or hasattr(kind, "_b_needsfree_")  # of ctypes
+    }
+    found = (_borrowed_address(one, array) for one in objects if type(one) in kinds)
+    if addresses := [*filter(None, found)]:
         with suppress(OSError), open("/proc/self/maps", "rb") as maps:
             for start, end in _SHARED_MAPPING.findall(maps.read()):
                 if any(int(start, 16) <= one < int(end, 16) for one in addresses):
@@ -90,27 +115,22 @@ def _has_shared_memory(objects: list[Any]) -> bool:
     return False
 
 
-def _borrowed_address(value: Any) -> int:
-    """Returns the address of an array's data if it has not allocated that itself, or else 0."""
-    kind = type(value)
-    array: Any = getattr(sys.modules.get("numpy"), "ndarray", ())
-    with suppress(Exception):  # it is read-only or released, or a subclass runs user code
-        if issubclass(kind, array):
-            base = value
-            while isinstance(base, array):
-                base = base.base
-            return 0 if base is None else int(value.__array_interface__["data"][0])
-        if kind is memoryview or hasattr(kind, "_b_needsfree_"):  # the second is C data
+def _borrowed_address(value: Any, array: Any) -> int:
+    """Returns the address of a buffer, or 0 if it is an array that numpy has allocated itself."""
+    with suppress(TypeError, ValueError):  # it is read-only, empty, released, or has gaps
+        if type(value) is memoryview or not issubclass(type(value), array):
             import ctypes
 
             return ctypes.addressof(ctypes.c_char.from_buffer(value))
+        base = value
+        while issubclass(type(base), array):
+            base = array.base.__get__(base)  # a subclass may have another attribute of that name
+        return 0 if base is None else int(array.__array_interface__.__get__(value)["data"][0])
     return 0
 
 
 def announce(variables: dict[str, Contents]) -> None:
     """Names the mapped ones among the variables of a call, and the first two that share."""
-    if os.environ.get("OTP_SCRIPT_NOTICES") == "0":
-        return
     sharing = []
     for path, contents in variables.items():
         if contents.is_mapped:
@@ -123,21 +143,13 @@ def announce(variables: dict[str, Contents]) -> None:
             sharing.append((path, contents.shareable))
 
     for (first, its), (second, others) in itertools.combinations(sorted(sharing), 2):
-        if any(_is_copied(its[key]) for key in its.keys() & others.keys()):
+        if not its.isdisjoint(others):
             _say(
                 f"{first} and {second} share an object, but in a worker each has a copy of its "
                 "own. If your code changes that object or looks it up, keep both in one variable, "
                 "create them in the worker, or use otp.ProcessPoolExecutor"
             )
             return
-
-
-def _is_copied(value: Any) -> bool:
-    """False for an object that pickles itself by its name, such as `numpy.sin`."""
-    with suppress(Exception):  # pickling runs user code
-        reduced = value.__reduce_ex__(5)
-        return not isinstance(reduced, str) and reduced[0] is not getattr
-    return False
 
 
 def _say(text: str) -> None:

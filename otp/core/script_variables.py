@@ -50,6 +50,8 @@ LARGE_VARIABLE_BYTES_MIN = 16 * 1024
 """The pickle of a variable of this size is sent to each process once."""
 BUNDLES_MAX = 256
 """Bundles that a program keeps for a snapshot. The oldest is removed first."""
+EXAMS_MAX = 10
+"""So many values of a variable are examined for a snapshot. Each can double the cost of a call."""
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
@@ -322,7 +324,7 @@ class Sender:
         if LAZY_IMPORT is not None:
             variables[:0] = map(_lazy_submodule, lazy_submodules(_values(found), found.names))
         if self._program.is_own:
-            _announce(names, found, is_quiet=snapshot.is_quiet or self._program.is_quiet)
+            _announce(names, found)
         return Bundle(self._main, self._groups, found, variables)
 
     def _follow(self, todo: list[str], found: _Found, snapshot: Snapshot) -> None:
@@ -459,21 +461,28 @@ class Sender:
             return known
 
         earlier = sent.last_data
-        new = script.discovering(self._dump, path, sent)
+        new = script.discovering(self._dump, path, sent, self._may_examine(path, snapshot))
         if earlier and sent.last_data != earlier:
             sent.differs_since = self._next_version(path)
         since = sent.differs_since if known is None else known.differs_since
         new = sent.pickles[snapshot] = new._replace(differs_since=since)
         return new
 
-    def _dump(self, path: str, sent: _Sent) -> _Pickle:
+    def _may_examine(self, path: str, snapshot: Snapshot) -> bool:
+        """Whether to look for reasons for a notice in the next pickle of a variable."""
+        if not self._program.is_own or self._program.is_quiet or snapshot.is_quiet:
+            return False
+        snapshot.exams[path] = snapshot.exams.get(path, 0) + 1
+        return snapshot.exams[path] <= EXAMS_MAX
+
+    def _dump(self, path: str, sent: _Sent, is_examined: bool) -> _Pickle:
         is_large_container = type(sent.value) in CONTAINERS and type(sent.content) is int
         if is_large_container and self._names.get(id(sent.value), path) == path:  # else an alias
             others = [self._main.get(name) for name in self._names.values() if name != path]
             with _ReusingFile(sent.last_data) as file:
                 if dump_plain(sent.value, file, others):
                     sent.last_data = file.getvalue()
-                    contents = script_notices.examine_plain(sent.value)
+                    contents = script_notices.examine_plain(sent.value) if is_examined else None
                     return _Pickle(sent.last_data, frozenset(), {}, contents=contents)
         with _ReusingFile(sent.last_data) as file:
             names, cells = self._names, self._cells
@@ -485,7 +494,7 @@ class Sender:
                 return _Pickle(why, frozenset(), {}, self._places(path, sent.value))
             sent.last_data = file.getvalue()
         new = _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
-        if not self._program.is_own:
+        if not is_examined:
             return new
         pickler.clear_memo()
         pickler.objects.append(sent.value)
@@ -512,7 +521,7 @@ def _lazy_submodule(name: str) -> Variable:
     return Variable(path, 0, pickle.dumps(Reduced(exec, (f"lazy import {name}", {})), 5))
 
 
-def _announce(names: frozenset[str], found: _Found, *, is_quiet: bool) -> None:
+def _announce(names: frozenset[str], found: _Found) -> None:
     """Says which variables that code with these names uses are not the same in a worker."""
     pickles = found.pickles
     if not any(one.places or one.contents for one in pickles.values()):
@@ -521,8 +530,7 @@ def _announce(names: frozenset[str], found: _Found, *, is_quiet: bool) -> None:
     for path in used:
         if places := pickles[path].places:
             module_objects.announce(path, places[0])
-    if not is_quiet:
-        script_notices.announce({path: one for path in used if (one := pickles[path].contents)})
+    script_notices.announce({path: one for path in used if (one := pickles[path].contents)})
 
 
 def _values(found: _Found) -> list[Any]:

@@ -243,7 +243,7 @@ def test_make_has_the_targets_that_are_named() -> None:
 def test_the_reference_has_every_public_name() -> None:
     api = "\n".join(text for page, text in TEXTS.items() if page.startswith("docs/otp/api/"))
     named = set(re.findall(r"^\.\. (?:auto\w+|py:data):: otp\.([\w.]+)$", api, re.M))
-    public = set(otp.__all__) - {"aio", "sys"}
+    public = otp._PUBLIC - {"aio", "sys"}
     public |= {f"aio.{name}" for name in otp.aio.__all__} | {f"sys.{n}" for n in otp.sys.__all__}
     public |= {f"web.hosting.{name}" for name in hosting.__all__ if name.islower()}
     same = {"aio.AsyncClient", "sys.SystemRequest"}  # the first is otp.AsyncClient, too

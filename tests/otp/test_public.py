@@ -18,8 +18,8 @@ from otp.client.aio import AsyncNode
 def test_the_overview_has_all_public_names_and_no_others() -> None:
     assert otp.__doc__ is not None
     words = set(re.findall(r"\w+", otp.__doc__.partition("Describe a tree\n")[2]))
-    assert set(otp.__all__) <= words
-    unknown = {w for w in words if re.fullmatch(r"[A-Z]\w*[a-z][A-Z]\w*", w)} - set(otp.__all__)
+    assert words >= otp._PUBLIC
+    unknown = {w for w in words if re.fullmatch(r"[A-Z]\w*[a-z][A-Z]\w*", w)} - otp._PUBLIC
     assert not unknown
 
 
@@ -31,15 +31,15 @@ def test_type_checkers_see_the_same_names_as_programs() -> None:
         for alias in statement.names
         if alias.asname == alias.name
     }
-    assert exported == set(otp.__all__)
+    assert exported == otp._PUBLIC
 
 
 def test_dir_hides_private_packages() -> None:
     listed = {name for name in dir(otp) if not name.startswith("__")}
-    assert listed - {"testing", "web"} == set(otp.__all__)
+    assert listed - {"testing", "web"} == otp._PUBLIC
 
 
-@pytest.mark.parametrize("name", sorted(otp.__all__))
+@pytest.mark.parametrize("name", sorted(otp._PUBLIC))
 def test_a_public_name_has_a_docstring_of_its_own(name: str) -> None:
     found = getattr(otp, name)
     text = vars(found).get("__doc__") if isinstance(found, type) else inspect.getdoc(found)
@@ -79,3 +79,10 @@ def test_type_checkers_let_handlers_name_their_parameters(base: type) -> None:
         if (method := vars(base).get(name)) is not None:
             _, *parameters = inspect.signature(method).parameters.values()
             assert {each.kind for each in parameters} == {inspect.Parameter.POSITIONAL_ONLY}, name
+
+
+def test_a_star_import_leaves_the_standard_pool_alone() -> None:
+    names = {}
+    exec("from concurrent.futures import ProcessPoolExecutor\nfrom otp import *", names)
+    assert names["ProcessPoolExecutor"].__module__ == "concurrent.futures.process"
+    assert otp._PUBLIC - names.keys() == set()

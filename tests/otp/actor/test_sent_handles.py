@@ -11,7 +11,8 @@ import sys
 import pytest
 
 import otp
-from otp.core import pickling
+from otp.core import codec, pickling
+from otp.core.messages import wire_address
 from otp.tasks import log_values
 from otp.testing import DurableKit, eventually
 from otp.values.type_check import type_problem
@@ -68,6 +69,13 @@ def test_pools_keys_and_options_travel_with_a_handle(start, gate):
     with raises(otp.CallTimeout, seconds=0.01):
         clerk.echo(node.ref(Shop, "pool", timeout=0.01)).wait(gate)
     gate.open()
+
+
+def test_a_key_with_an_at_sign_is_on_this_node():
+    handle = otp.Client("mailroom.sock").ref(Shop, "shop")  # it never connects
+    assert codec.dump([handle], "here", wire_address(otp.Via("shops", "ann@example.org")))
+    with raises(TypeError, "send its address"):
+        codec.dump([handle], "here", "shop@there")
 
 
 def test_a_returned_handle_shares_the_connection_of_the_program(two):

@@ -7,7 +7,7 @@ import weakref
 
 import pytest
 
-from otp.core import module_objects, script, script_variables
+from otp.core import module_objects, script, script_notices, script_variables
 
 HEAD = """
 import ctypes, dataclasses, enum, logging, mmap, multiprocessing, os, random, re, zoneinfo
@@ -77,6 +77,7 @@ def test_the_attributes_of_classes_are_variables_too(notices):
         "a = [random.random, numpy.random.normal, dataclasses.MISSING]; b = [*a]",
         "from random import randint as a, seed as b",
         "a = numpy.zeros(3); b = numpy.ones(3)",
+        "kind = [numpy.dtype('i4,f4')]; a, b = numpy.zeros(1, *kind), numpy.ones(1, *kind)",
         "a = [str.upper]; b = [*a]",
         "import pandas; a, b = pandas.Series([1]), pandas.Series([2])",
         "def make(items): return lambda: items, lambda: len(items)\na, b = make([Item()])",
@@ -111,9 +112,21 @@ def test_the_environment_hides_the_notices(notices, monkeypatch):
     assert notices("a = [numpy.memmap('f', mode='w+', shape=8)]; b = [*a]") == []
 
 
-def test_an_object_with_one_owner_is_not_kept_alive(notices):
-    notices("a = [Item() for _ in range(30_000)]")
-    items = sys.modules["__main__"].a
-    first = weakref.ref(items.pop(0))
+def test_a_variable_that_keeps_changing_is_not_examined_for_ever(notices, monkeypatch):
+    notices("")
+    exams = []
+    monkeypatch.setattr(script_notices, "examine", lambda *_: exams.append(1))
+    sender, snapshot = script_variables.Sender(script.current()), script.Snapshot()
+    for number in range(50):
+        sys.modules["__main__"].a = [number]
+        sender.bundle(frozenset("a"), snapshot)
+    assert len(exams) == script_variables.EXAMS_MAX
+
+
+def test_the_notices_keep_no_object_alive(notices):
+    assert notices("a = [Item()]; b = [*a]")
+    main = sys.modules["__main__"]
+    first = weakref.ref(main.a.pop())
+    main.b.clear()
     gc.collect()
     assert first() is None
