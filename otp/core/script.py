@@ -570,7 +570,25 @@ def find(id: str, path: str) -> Any:
 
 def cell(id: str, number: int) -> CellType:
     """Returns a variable that functions of a script have captured."""
-    return get(id).cells.setdefault(number, CellType())
+    cells = get(id).cells
+    if number not in cells:
+        drop_unused_cells(cells)
+    return cells.setdefault(number, CellType())
+
+
+def drop_unused_cells(
+    cells: dict[int, Any], cell_in: Callable[[Any], Any] = lambda one: one
+) -> None:
+    """Forgets the cells that no function has any more. They allow no weak reference.
+
+    It looks only when their number is a power of two, so that a new cell has a constant cost.
+    """
+    if len(cells).bit_count() == 1:
+        control = [CellType()]  # it shows how many references the counting adds
+        unused, *counts = map(sys.getrefcount, [*control, *map(cell_in, cells.values())])
+        for key, count in zip([*cells], counts, strict=True):
+            if count == unused:
+                del cells[key]
 
 
 def namespace(id: str) -> dict[str, Any]:

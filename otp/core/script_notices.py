@@ -26,6 +26,8 @@ from otp.core.module_objects import say_once
 from otp.core.pickled import Reduced
 from otp.core.script_content import CODE, FIXED
 
+OBJECTS_MAX = 20_000
+"""So many objects of a variable are checked, including its numbers and texts."""
 PLAIN_ITEMS_MAX = 1_000
 """So many items of a large container of plain data are checked. Its pickler lists no objects."""
 _HARMLESS = FIXED | {frozenset, FunctionType, CodeType, MethodType, pickle.PickleBuffer}
@@ -57,14 +59,25 @@ def examine(objects: list[Any], named: Collection[int] = ()) -> Contents | None:
     constants = _constants(others, objects) if others else ()
     del objects[:], others
 
-    # An object that two variables share has two owners. One that was made for the pickle has none,
-    # and its id will soon be that of another object.
-    unique[0] = []  # this shows how many references the counting adds
-    counts = {key: sys.getrefcount(one) for key, one in unique.items()}
-    least = counts[0] + 2
-    owned = {key for key, count in counts.items() if count >= least}.difference(named, constants)
+    _keep_those_with_two_owners(unique)
+    owned = {*unique}.difference(named, constants)
     shareable = {(key, type(unique[key]).__name__) for key in owned if _has_identity(unique[key])}
     return Contents(shareable, is_mapped) if shareable or is_mapped else None
+
+
+def _keep_those_with_two_owners(objects: dict[int, Any]) -> None:
+    """No others can be shared. One that was made for the pickle will soon lose its id to another.
+
+    Such objects may own each other, so this counts again after it has dropped some.
+    """
+    dropped = [0]
+    while dropped:
+        objects[0] = []  # it has no owner, and shows how many references the counting adds
+        counts = dict(zip(objects, map(sys.getrefcount, objects.values()), strict=True))
+        least = counts.pop(0) + 2
+        dropped = [key for key, count in counts.items() if count < least]
+        for key in [0, *dropped]:
+            del objects[key]
 
 
 def _constants(some: list[Any], in_order: list[Any]) -> set[int]:

@@ -15,6 +15,8 @@ import copyreg
 import dis
 import functools
 import io
+import itertools
+import operator
 import os
 import re
 import sys
@@ -448,7 +450,8 @@ class VariablePickler(Pickler):
         self._late: list[Reduced] = []
         self.objects: list[Any] = []
         """The first objects that were copied, for `script_notices`."""
-        self._room = OBJECTS_MAX
+        self.room = 0
+        """How many more it lists."""
 
     def reducer_override(self, obj: Any) -> Any:
         """Makes anew what each process has for itself. A fork would give the same."""
@@ -469,15 +472,15 @@ class VariablePickler(Pickler):
         if found is not NotImplemented and self.objects and self.objects[-1] is obj:
             self.objects.pop()  # it is code, or the worker's own
             if isinstance(obj, type) and len(found) > 2:
-                self._room = 0  # a local class stays one class, although each pickle has it
+                self.room = 0  # a local class stays one class, although each pickle has it
         return _reduce_proxy(obj) if found is NotImplemented else found
 
     def persistent_id(self, obj: Any) -> str | None:
         """Returns the name of a global variable with this value."""
         name = self._names.get(id(obj))
         if name is None:
-            if self._room:
-                self._room -= 1
+            if self.room:
+                self.room -= 1
                 self.objects.append(obj)
             return None
         if name == self._path and obj is self._value:
@@ -489,9 +492,11 @@ class VariablePickler(Pickler):
 
     def _cell(self, cell: types.CellType) -> Cell:
         """Several functions may share a captured variable, also there."""
-        self._room = 0  # what a cell holds stays shared, although each pickle has it
-        place = self._program.id, len(self._cells)
-        return self._cells.setdefault(id(cell), Cell(cell, script.cell, *place))
+        self.room = 0  # what a cell holds stays shared, although each pickle has it
+        if id(cell) not in self._cells:
+            script.drop_unused_cells(self._cells, operator.attrgetter("cell"))
+            self._cells[id(cell)] = Cell(cell, script.cell, self._program.id, next(_cell_numbers))
+        return self._cells[id(cell)]
 
     def _with_late_state(self, obj: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
         if len(reduced) > 2:
@@ -548,8 +553,7 @@ class VariablePickler(Pickler):
         self.dump(Reduced(_make_variable, (self._program.id, self._path, make, arguments), *rest))
 
 
-OBJECTS_MAX = 20_000
-"""So many objects of a variable are listed, including its numbers and texts."""
+_cell_numbers = itertools.count()
 _LOCKS = {type(make()): make for make in (threading.Lock, threading.RLock)}
 _IMMUTABLE_TYPE = 1 << 8
 """The flag of a class that is written in C."""

@@ -487,6 +487,7 @@ class Sender:
         with _ReusingFile(sent.last_data) as file:
             names, cells = self._names, self._cells
             pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
+            pickler.room = script_notices.OBJECTS_MAX if is_examined else 0
             try:
                 pickler.dump_variable(sent.value)
             except Exception as error:  # pickling runs user code

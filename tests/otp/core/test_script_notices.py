@@ -112,6 +112,18 @@ def test_the_environment_hides_the_notices(notices, monkeypatch):
     assert notices("a = [numpy.memmap('f', mode='w+', shape=8)]; b = [*a]") == []
 
 
+def test_objects_that_are_made_for_the_pickle_are_not_remembered(notices):
+    source = """
+class Copies:
+    def __reduce__(self):
+        inner = []
+        outer = [inner, inner]
+        return tuple, ([outer, outer],)
+a, b = Copies(), Copies()
+"""
+    assert notices(source) == []
+
+
 def test_a_variable_that_keeps_changing_is_not_examined_for_ever(notices, monkeypatch):
     notices("")
     exams = []

@@ -152,6 +152,33 @@ def test_a_result_changes_no_class_of_the_program(tmp_path):
     run(tmp_path, EVERYWHERE + LOCAL_CLASSES)
 
 
+def test_a_replaced_closure_is_freed_and_a_living_one_keeps_its_state(tmp_path):
+    program = """
+import gc, otp
+class Load:
+    pass
+def closure(load):
+    return lambda: sum(type(one) is type(load) for one in gc.get_objects())
+def counter():
+    count = 0
+    def add():
+        nonlocal count
+        count += 1
+    return add, lambda: count
+add, read = counter()
+
+with otp.Executor(1) as executor:
+    executor.submit(lambda: add()).result(60)
+    for _ in range(40):
+        loads = closure(Load())
+        there = executor.submit(lambda: (gc.collect(), loads())[1]).result(60)
+    gc.collect()
+    assert there < 10 and loads() < 10, (there, loads())
+    assert executor.submit(lambda: read()).result(60) == 1
+"""
+    run(tmp_path, program)
+
+
 @pytest.mark.parametrize(
     "use",
     [
