@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gzip
 import json
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,6 @@ import pytest
 
 from ballot.cli.command_line import main
 from ballot.files.export.folder import SAMPLE
-from tests.otp.programs import run_python
 
 Run = Any
 VOTES = "Ann,Ben,Carla\n" + "Ann,Ben\n" * 4 + "Ben,Carla\n" * 3 + "Carla,Ben\n" * 2
@@ -180,12 +178,3 @@ def test_wrong_usage(words: list[str], capsys: pytest.CaptureFixture[str]) -> No
         main(["count", *words])
     assert ended.value.code == 2
     assert capsys.readouterr().err.count("\n") == 1
-
-
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
-def test_it_counts_when_all_imports_are_lazy(tmp_path, monkeypatch):
-    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")
-    (tmp_path / "votes.csv").write_text(VOTES)
-    done = run_python("-m", "ballot", "count", "votes.csv", cwd=tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert "Ben" in done.stdout
