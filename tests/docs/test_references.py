@@ -197,6 +197,7 @@ MAY_USE_VARIABLES = re.compile(r"""["'][A-Z][A-Z0-9_]+["']|[( ][A-Z][A-Z0-9_]+="
 """Parsing only the files that match saves most of the time."""
 NOT_VARIABLES = {
     "MKL",
+    "MT19937",  # a class of numpy
     *("OTP_CHILD", "SYSLOG_IDENTIFIER", "PRIORITY"),  # fields of the systemd journal
     *("SC_CLK_TCK", "SC_OPEN_MAX", "SC_PAGE_SIZE"),  # for sysconf
     *("DELETE_GLOBAL", "IMPORT_NAME", "LOAD_CONST", "LOAD_FROM_DICT_OR_GLOBALS"),  # opcodes

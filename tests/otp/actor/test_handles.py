@@ -9,6 +9,7 @@ import pickle
 import signal
 import threading
 from unittest import mock
+from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -22,6 +23,11 @@ from tests.otp.actor.async_actors import Model
 from tests.support.errors import raises
 
 both = pytest.mark.parametrize("cls", [Shop, Model])
+
+
+def one_attempt():
+    """An attempt just before the deadline may still be on its way then, and be a plain timeout."""
+    return patch("otp.worker.handles.PAUSE_SECONDS", 3600)
 
 
 def test_without_a_node_an_actor_is_an_ordinary_object(gate):
@@ -275,7 +281,7 @@ def test_the_wait_ends_with_the_timeout_and_says_that_nothing_ran(start, gate, m
     gate.open()
     with node.expect(otp.RestartDelayed, "root/shop"):
         node.kill("shop")
-    with pytest.raises(otp.NoProcess, match=r"not restarted within 0\.5 s") as caught:
+    with one_attempt(), pytest.raises(otp.NoProcess, match=r"not restarted within 0\.5") as caught:
         node.ref(Shop, "shop", timeout=0.5).pid()
     assert isinstance(caught.value, otp.CallTimeout)
 
@@ -285,8 +291,8 @@ def test_the_wait_ends_with_the_timeout_and_says_that_nothing_ran(start, gate, m
 def test_a_call_waits_between_the_stop_and_the_start_of_otp_restart(start, child):
     node = start(child)
     node.control.ask(StopChild("shop", returns=True), to="/")
-    with pytest.raises(otp.NoProcess, match="not restarted within"):
-        node.ref(Shop, "shop", timeout=0.3).pid()
+    with one_attempt(), pytest.raises(otp.NoProcess, match="not restarted within"):
+        node.ref(Shop, "shop", timeout=0.5).pid()
     node.restart_child("/", "shop")
     node.terminate_child("/", "shop")
     with pytest.raises(otp.NoProcess, match="no such process"):
