@@ -48,8 +48,8 @@ def _public_values() -> dict[Name, object]:
     """Returns what docs/stability.md calls stable, by module and name."""
     names = {}
     for module in map(importlib.import_module, OTP_MODULES):
-        names[module] = getattr(module, "__all__", None) or _own_names(module)
-        names[module] = sorted(getattr(module, "_PUBLIC", ())) or names[module]
+        listed = sorted(getattr(module, "_PUBLIC", ())) or getattr(module, "__all__", None)
+        names[module] = listed or _own_names(module)
 
     # A released name counts even if it has left the docs, or is defined in another module now.
     recorded = files.read("python")

@@ -9,7 +9,6 @@ import pickle
 import signal
 import threading
 from unittest import mock
-from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -27,7 +26,7 @@ both = pytest.mark.parametrize("cls", [Shop, Model])
 
 def one_attempt():
     """An attempt just before the deadline may still be on its way then, and be a plain timeout."""
-    return patch("otp.worker.handles.PAUSE_SECONDS", 3600)
+    return mock.patch("otp.worker.handles.PAUSE_SECONDS", 3600)
 
 
 def test_without_a_node_an_actor_is_an_ordinary_object(gate):
@@ -281,7 +280,8 @@ def test_the_wait_ends_with_the_timeout_and_says_that_nothing_ran(start, gate, m
     gate.open()
     with node.expect(otp.RestartDelayed, "root/shop"):
         node.kill("shop")
-    with one_attempt(), pytest.raises(otp.NoProcess, match=r"not restarted within 0\.5") as caught:
+    text = r"not restarted within 0\.5 s"
+    with one_attempt(), pytest.raises(otp.NoProcess, match=text) as caught:
         node.ref(Shop, "shop", timeout=0.5).pid()
     assert isinstance(caught.value, otp.CallTimeout)
 
