@@ -38,7 +38,7 @@ _SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s ", re.MULTILINE)
 
 
 class Contents(NamedTuple):
-    """What was found among the first objects in a variable's pickle."""
+    """The reasons for a notice among the first objects in a variable's pickle."""
 
     shareable: set[tuple[int, str]]
     """The ids and class names of the objects that another variable may have too. The objects
