@@ -20,37 +20,46 @@ from docs.references import markdown as md
 from otp.cli.main import GROUPS
 from otp.cli.main import parser as otp_parser
 
-_EXPLAINED: Final = re.compile(r"(\S) {2,}(?=[^\s#])")
+_EXAMPLES: Final = re.compile(r"examples?:\n", re.IGNORECASE)
 _VALUE: Final = re.compile(r" [A-Z]+(?=`)")
 _MIN_COMMANDS_TO_SHARE: Final = 3
+_FILE_PAGES: Final = {
+    "ballot create": "[The election file](election-file.md) describes FILE.",
+    "ballot node": "[node.yaml](node-yaml.md) describes FILE. SIGTERM stops the node gracefully.",
+    "ballot web": "[Sites](sites.md) explains the settings. `ballot cluster` starts its own sites.",
+}
+"""The epilogs of these commands summarise a file that has a page of its own."""
 
 
 def ballot_regions() -> dict[str, str]:
-    """Returns a list of the commands of `ballot`, and a section for each."""
+    """Returns a list of the commands of `ballot`, their shared arguments, and their sections."""
     with mock.patch.dict(os.environ):
         for name in [name for name in os.environ if name.startswith("BALLOT_")]:
             del os.environ[name]  # they change defaults, and whether --config is required
         commands = list(_commands(ballot_parser(), "ballot"))
+
     rows = [(f"[`{name}`](#{name.replace(' ', '-')})", md.escape(a)) for name, a, _ in commands]
-    return {
-        "list of commands": md.table(("command", "purpose"), rows),
-        "commands": md.blocks(*itertools.starmap(_section, commands)),
-    }
+    return {"list of commands": md.table(("command", "purpose"), rows)} | _descriptions(commands)
 
 
 def otp_regions() -> dict[str, str]:
-    """Returns a list of the commands of `otp`, their shared arguments, and a section for each."""
+    """Returns a list of the commands of `otp`, their shared arguments, and their sections."""
     commands = list(_commands(otp_parser(), "otp"))
-    parsers = [parser for _, _, parser in commands]
-    shared = _shared_rows(parsers)
-    counts = Counter(conflict for parser in parsers for conflict in _conflicts(parser))
-    conflicts = [text for text, count in counts.items() if count >= _MIN_COMMANDS_TO_SHARE]
     groups = [
         (heading, ", ".join(f"[`{name}`](#otp-{name})" for name in group))
         for heading, group in GROUPS.items()
     ]
+    return {"list of commands": md.table(("group", "commands"), groups)} | _descriptions(commands)
+
+
+def _descriptions(commands: list[tuple[str, str, argparse.ArgumentParser]]) -> dict[str, str]:
+    """Returns the region of the shared arguments, and that of the commands."""
+    parsers = [parser for _, _, parser in commands]
+    shared = _shared_rows(parsers)
+    counts = Counter(conflict for parser in parsers for conflict in _conflicts(parser))
+    conflicts = [text for text, count in counts.items() if count >= _MIN_COMMANDS_TO_SHARE]
+
     return {
-        "list of commands": md.table(("group", "commands"), groups),
         "shared arguments": md.blocks(md.table(("argument", "meaning"), shared), *conflicts),
         "commands": md.blocks(*(_section(*command, shared, conflicts) for command in commands)),
     }
@@ -61,7 +70,8 @@ def _shared_rows(parsers: list[argparse.ArgumentParser]) -> list[tuple[str, str]
     counts = Counter(row for parser in parsers for row in _rows(parser))
     meanings: dict[str, str] = {}
     for (names, meaning), count in counts.most_common():
-        if count >= _MIN_COMMANDS_TO_SHARE and names != "`--json`":  # its output varies
+        lists_keys = names == "`--json`" and ":" in meaning  # they belong beside their command
+        if count >= _MIN_COMMANDS_TO_SHARE and not lists_keys:
             meanings.setdefault(names, meaning)
     return list(meanings.items())
 
@@ -95,8 +105,8 @@ def _section(
     name: str,
     summary: str,
     parser: argparse.ArgumentParser,
-    shared_rows: Collection[tuple[str, str]] = (),
-    shared_conflicts: Collection[str] = (),
+    shared_rows: Collection[tuple[str, str]],
+    shared_conflicts: Collection[str],
 ) -> str:
     rows = [row for row in _rows(parser) if row not in shared_rows]
     shared = [_VALUE.sub("", row[0]) for row in _rows(parser) if row in shared_rows]
@@ -109,7 +119,7 @@ def _section(
         md.fenced("text", " ".join([name, *_usage(parser, _arguments(parser))])),
         md.table(("argument", "meaning"), rows),
         *(text for text in _conflicts(parser) if text not in shared_conflicts),
-        *_text(parser.epilog or ""),
+        *_text(parser.epilog or "") if name not in _FILE_PAGES else [_FILE_PAGES[name]],
     )
 
 
@@ -175,30 +185,16 @@ def _is_worth_showing(default: object) -> bool:
 
 
 def _text(text: str) -> Iterator[str]:
-    """Converts a description or an epilog. Indented lines become code blocks."""
-    heading = ""
+    """Converts a description or an epilog without its examples. Indented lines become code."""
     for part in re.split(r"\n\s*\n", text.strip("\n")):
+        if _EXAMPLES.match(part):
+            continue
+
         for is_code, group in itertools.groupby(part.splitlines(), lambda line: line[:1] == " "):
             lines = list(group)
-            if not is_code:
-                heading = " ".join(lines)
-                is_name = re.match(r"(otp|ballot)\b|\S*[./_]\w", heading)
-                yield md.paragraph(heading if is_name else heading[0].upper() + heading[1:])
-            elif heading.lower() in ("example:", "examples:"):
-                language = "text" if ">>>" in part else "bash"
-                yield md.fenced(language, "\n".join(_with_comments(lines)))
-            else:
+            if is_code:
                 yield md.fenced("text", "\n".join(lines))
-
-
-def _with_comments(lines: list[str]) -> Iterator[str]:
-    """Turns the explanations beside or below example commands into shell comments."""
-    margin, previous = len(lines[0]) - len(lines[0].lstrip()), ""
-    for line in lines:
-        words = line.lstrip()
-        indent = line.removesuffix(words)
-        if len(indent) > margin and not previous.endswith(("\\", "|")):
-            yield f"{indent}# {words.removeprefix('# ')}"
-        else:
-            yield indent + _EXPLAINED.sub(r"\g<0># ", words, count=1)
-        previous = line
+            else:
+                prose = " ".join(lines)
+                is_name = re.match(r"(otp|ballot)\b|\S*[./_]\w", prose)
+                yield md.paragraph(prose if is_name else prose[0].upper() + prose[1:])

@@ -80,11 +80,10 @@ def test_plain_text_is_not_mistaken_for_markdown() -> None:
     assert "\n-" not in markdown.paragraph("word - " * 100)
 
 
-def test_explanations_of_examples_become_comments() -> None:
-    shown = ["  a b   why", "  c \\", "    d", "        because"]
-    assert [*commands._with_comments(shown)] == [
-        *("  a b   # why", "  c \\", "    d", "        # because")
-    ]
+def test_only_the_examples_of_an_epilog_are_left_out() -> None:
+    epilog = "examples:\n  otp top\n\nkeys:\n  q  quit\n\nexit codes: 0 success"
+    shown = ["Keys:", "```text\nq  quit\n```", "Exit codes: 0 success"]
+    assert [*commands._text(epilog)] == shown
 
 
 # ---------------------------------------------------------------- commands
