@@ -25,6 +25,6 @@ auto-compaction-mode: periodic
 auto-compaction-retention: 1m
 # A member that returns after an outage must not force an election. etcd 3.4 has this off.
 pre-vote: true
-# A round trip between data centres can take 100 ms.
+# These suit a round trip between data centres of up to 200 ms.
 heartbeat-interval: 200
 election-timeout: 2000
