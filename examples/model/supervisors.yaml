@@ -1,4 +1,4 @@
-# Download the weights, then type `otp run` in this folder. The guide is docs/otp/model.md.
+# Download the weights, then type `otp run` in this folder. The guide is docs/otp/libraries.md.
 id: model
 node: {name: model, release: .}
 max_restarts: 10

@@ -7,5 +7,5 @@ the annotation (`type_info`) chooses a class, never the data. `rules` validates 
 before they are saved. `tagged` is a separate encoding, only for exceptions.
 
 The encodings are storage formats, so later versions must read them: see
-docs/otp/value-reference.md.
+docs/otp/values.md.
 """

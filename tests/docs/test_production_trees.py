@@ -13,7 +13,7 @@ NOT_FOR_PRODUCTION = {
     # These teach the defaults, or are meant for a laptop.
     "README.md": ["A tree decides what a crash restarts"],
     "docs/otp/getting-started.md": ["Run a first tree"],
-    "docs/otp/develop.md": ["Local development"],
+    "docs/otp/testing.md": ["Local development"],
     "docs/otp/deploy.md": ["Deploy in place"],
     "docs/otp/supervision-trees.md": [
         "The print shop",
@@ -24,10 +24,10 @@ NOT_FOR_PRODUCTION = {
         "Watch a failure escalate",
     ],
     # These show one field or child, which readers add to their own tree.
-    "docs/otp/alerts.md": ["Run a command"],
-    "docs/otp/databases.md": ["Django", "Run code in each worker"],
-    "docs/otp/durable-backups.md": ["Schedule backups", "Test a restore"],
-    "docs/otp/durable-classes.md": ["After a start or a restore"],
+    "docs/otp/production.md": ["Run a command"],
+    "docs/otp/libraries.md": ["Django", "Run code in each worker"],
+    "docs/otp/durable-operations.md": ["Schedule backups", "Test a restore"],
+    "docs/otp/durable.md": ["After a start or a restore"],
     "docs/otp/durable.md": ["Shards"],
     "docs/otp/kubernetes.md": ["Backups"],
     "docs/otp/logs-and-metrics.md": ["One file per program"],

@@ -54,7 +54,7 @@ def has_skipped_the_ping(test_alert):
 
 def test_a_server_that_keeps_crashing_is_mailed_and_stops_the_pings(machine):
     """Both recipes share one node: `alerts`, and `on_give_up`."""
-    tree = yaml.safe_load(recipe("alerts.md", "ping_file"))
+    tree = yaml.safe_load(recipe("production.md", "ping_file"))
     tree["node"] |= yaml.safe_load(recipe("logs-and-metrics.md", "on_give_up"))["node"]
     url = machine.folder / "ping-url"
     tree["node"]["alerts"] |= {"ping_file": str(url), "every": 1}
@@ -293,7 +293,7 @@ def test_the_nightly_backup_survives_a_rehearsal_and_the_loss_of_the_data(machin
             machine.attempt("otp start backup")
         return result.endswith(" ok")
 
-    machine.write_tree(not_due_soon(here(recipe("durable-backups.md", "id: backup"))))
+    machine.write_tree(not_due_soon(here(recipe("durable-operations.md", "id: backup"))))
     machine.type(f"otp run -d; {CALL} via:accounts:ann deposit amount=5; otp start backup")
     wait_until(has_backed_up)
     (backup,) = machine.folder.glob("backups/*.zip")
@@ -303,14 +303,14 @@ def test_the_nightly_backup_survives_a_rehearsal_and_the_loss_of_the_data(machin
         "mkdir -p rehearsal releases/1; cp bank.py releases/1; ln -s releases/1 current\n"
         f"ln -s {sys.prefix} releases/1/.venv"
     )
-    rehearsal = here(recipe("durable-backups.md", "name: rehearsal"))
+    rehearsal = here(recipe("durable-operations.md", "name: rehearsal"))
     (machine.folder / "rehearsal/supervisors.yaml").write_text(rehearsal)
-    steps = here(recipe("durable-backups.md", "--name rehearsal --restore"))
+    steps = here(recipe("durable-operations.md", "--name rehearsal --restore"))
     steps = steps.replace("Mon.zip", backup.name).replace("otp call", CALL)
     assert "5" in machine.type(f"cd rehearsal\n{steps}").splitlines()
     assert machine.type(f"{CALL} via:accounts:ann read") == "6\n"
 
-    steps = recipe("durable-backups.md", "otp run -d --only").replace("Mon.zip", backup.name)
+    steps = recipe("durable-operations.md", "otp run -d --only").replace("Mon.zip", backup.name)
     machine.type(steps)
     assert machine.type(f"{CALL} via:accounts:ann read") == "5\n"
 
@@ -318,7 +318,7 @@ def test_the_nightly_backup_survives_a_rehearsal_and_the_loss_of_the_data(machin
 @pytest.mark.very_long
 @pytest.mark.skipif(not etcd.installed(), reason=etcd.WITHOUT_ETCD)
 def test_the_data_of_one_machine_starts_a_cluster_after_the_loss_of_two(otp_disk_path):
-    """Follows "After the loss of most disks" in durable-backups.md."""
+    """Follows "After the loss of most disks" in durable-operations.md."""
     folder = otp_disk_path
 
     def start_all(members):

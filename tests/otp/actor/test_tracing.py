@@ -1,4 +1,4 @@
-"""`otp.OpenTelemetry` and the files of docs/otp/tracing.md run against the real SDK."""
+"""`otp.OpenTelemetry` and the files of docs/otp/debugging.md run against the real SDK."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def python(tmp_path):
-    return page_runner("docs/otp/tracing.md", tmp_path)
+    return page_runner("docs/otp/debugging.md", tmp_path)
 
 
 def test_one_trace_spans_three_processes_and_is_exported_at_their_exit(python, tmp_path):

@@ -1,4 +1,4 @@
-"""The files of docs/otp/databases.md run against SQLAlchemy and Django."""
+"""The files of docs/otp/libraries.md run against SQLAlchemy and Django."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def python(tmp_path):
-    return page_runner("docs/otp/databases.md", tmp_path)
+    return page_runner("docs/otp/libraries.md", tmp_path)
 
 
 def test_a_pool_uses_sqlalchemy(python):
