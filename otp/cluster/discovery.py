@@ -32,7 +32,8 @@ class Discovery:
     def still_running(self, connected: Collection[str]) -> list[str]:
         """Returns the found nodes that are connected. Without a lease, these count as missing.
 
-        A node that has neither a lease nor a connection may have been retired.
+        They still serve their durable copies. A node that has neither a lease nor a connection may
+        have been retired, so it is forgotten until it returns.
         """
         return sorted(self._seen.intersection(connected))
 

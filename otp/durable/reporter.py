@@ -5,6 +5,7 @@
 - A shard first commits the failure. It holds one report at a time, as an exit would lose a second.
 
 The last two cost a commit and several messages per failure, so a burst goes without them.
+If the hook exits during a burst, the unsaved calls run again, and their casts are reported again.
 """
 
 from __future__ import annotations

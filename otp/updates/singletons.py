@@ -1,6 +1,7 @@
 """Lets updates find singletons on standby, and claim new ones.
 
-A singleton that the node holds is updated in place, like any other child.
+A singleton that the node holds is updated in place, like any other child. If the node's lease
+ends during the trial, the update fails, and a deploy is undone.
 """
 
 from __future__ import annotations
