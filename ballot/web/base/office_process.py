@@ -2,7 +2,7 @@
 
 The process is `ballot.web.office_server`. It starts when the community has officers, or when
 somebody opens their pages, and the site's node supervises it. Requests that arrive during a restart
-wait, and are answered after it.
+wait, and are answered after it. In `ps`, its name ends with `office/pages`.
 """
 
 from __future__ import annotations
