@@ -66,13 +66,14 @@ class Actor:
     concurrency: int = 1
     """How many methods can run concurrently. They start in the order in which they were called. The
     default of 1 holds even across `await`, so the state needs no locks. A higher value requires an
-    `async def`. You can also set it in `__init__`."""
+    `async def`. You can also set it in `__init__`. Background tasks do not count towards it."""
     refuses: ClassVar[tuple[type[Exception], ...]] = (Exception,)
     """The exceptions that are passed to the caller. Any other exception crashes the actor."""
     call_timeout: float | None = None
     """The time limit in seconds for a call, or for one item of a stream. When it expires, an `async
     def` is cancelled and its caller gets CallTimeout. The process is killed if the method is a
-    plain `def`, or an `async def` that is still running a second later."""
+    plain `def`, or an `async def` that is still running a second later. Its callers then get
+    ServerDown."""
     stream_timeout: float = 60.0
     """The number of seconds after which an unread stream is closed."""
     idle_timeout: float | None = None

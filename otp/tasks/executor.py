@@ -94,6 +94,9 @@ class Executor(futures.Executor):
 
     After a fork, the child process can also use the executor, and gets its own worker processes.
 
+    Local classes are sent by value. One that returns to the process that defined it does not change
+    the original.
+
     If the executor's thread in your program fails, for example for lack of memory, all unfinished
     calls raise `BrokenProcessPool` with that exception as its `__cause__`. Their functions may have
     run. The next call starts a new thread, and new processes. An exception in one of your
@@ -251,6 +254,10 @@ class Executor(futures.Executor):
         If the program leaves the iterator early, the generator ends at its next result. It also
         ends if a shutdown would wait for ever, because no thread can read. The iterator then yields
         the results that had arrived, and raises RuntimeError.
+
+        If the generator raises an exception or its process dies, the iterator yields the earlier
+        results, and then raises that exception or `TaskFailed`. An open iterator stays readable
+        after a shutdown, but a first read after it raises RuntimeError.
         """
         from otp.tasks.generators import results
 

@@ -24,6 +24,7 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
     As with "spawn", each worker runs the top level of your script, and gets its functions and
     global variables from there. So a variable that you set below the guard does not reach the
     workers: pass it as an argument, or in `initargs`. Without a guard, a call raises `StartError`.
+    So does a call outside the guard. An executor that a worker creates runs the script too.
 
     With `mp_context=multiprocessing.get_context("fork")`, workers do not run the script. They get
     a copy of each variable that a call needs, as with `otp.Executor`. Other contexts have no

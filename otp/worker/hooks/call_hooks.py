@@ -28,6 +28,9 @@ class CallHook(Protocol):
     returned, the result is discarded, and `error.processed` is True. A durable actor discards its
     changes too, so `processed` is False, and a deferred call is retried. If the method has raised
     an exception, the hook's is only logged: a hook can neither suppress nor replace the method's.
+
+    Headers count towards the size of the message, and may differ between retries of a `request_id`.
+    An asyncio task inherits the context of the method that starts it.
     """
 
     def send(self, method: str, headers: dict[str, str]) -> None:
