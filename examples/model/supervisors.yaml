@@ -1,4 +1,4 @@
-# Download the weights, then type `otp run` in this folder. The guide is docs/otp/libraries.md.
+# Download the weights, then type `otp run` in this folder. See docs/otp/libraries.md#serve-a-model.
 id: model
 node: {name: model, release: .}
 max_restarts: 10

@@ -126,7 +126,7 @@ def _open_tap(name: str, bridge: str) -> int:
 
 
 def etcd_timers(conditions: Conditions, heartbeat_ms: int) -> dict[str, str]:
-    """Returns the environment that raises etcd's timers as docs/elections/four-communities.md advises."""
+    """Returns the environment that raises etcd's timers, as four-communities.md advises."""
     heartbeat_ms = max(heartbeat_ms, round(conditions.round_trip_ms))
     return {
         "ETCD_HEARTBEAT_INTERVAL": str(heartbeat_ms),

@@ -96,7 +96,7 @@ class Reader:
         if command in ("kill", "stop") and self.last_events:
             self.check(*self.last_events)  # nothing else has restarted since
             self.last_events = None
-        if command in ("run", "bench"):
+        if command == "run":
             self.wait_for_exit()
         if command in ("events", "tree"):  # a reader is slower than a restart, but a test is not
             eventually(

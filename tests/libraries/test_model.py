@@ -1,4 +1,4 @@
-"""Follows docs/otp/libraries.md with the real model. The tests share a node: torch imports slowly."""
+"""Follows "Serve a model" in libraries.md. The tests share a node: torch imports slowly."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ EXCEPTIONS = {
     "ballot demo": "it needs a second cluster of eight nodes",
     "ballot nodes remove": "it needs a node that stays down, but `ballot cluster` restarts them",
 }
-"""The commands whose output is not recorded, with the reason. docs/stability.md lists them too."""
+"""The commands whose output is not recorded, with the reason. ../README.md lists them too."""
 
 NEVER_PROVOKED = {
     400: "the framework describes it, but each parameter accepts any text",

@@ -52,7 +52,7 @@ def test_a_crash_is_one_event_in_sentry(python, tmp_path, monkeypatch, on_import
     init = "init(transport=ToFile(), auto_enabling_integrations=False)"
     code = TRANSPORT + mailer.read_text().replace("init()", init)
     mailer.write_text(code + "setup()\ndef setup(): pass\n" * on_import)
-    python("main.py")
+    python("send.py")
     assert (tmp_path / "events").read_text() == "no template welcome\n"
 
 

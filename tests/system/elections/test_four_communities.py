@@ -130,12 +130,12 @@ def test_the_commands_of_the_guide(
     machines: Machines, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(machines.folder)
-    (election,) = blocks("yaml", "command-line.md")
+    election, _with_links = blocks("yaml", "command-line.md")
     Path("site.yaml").write_text(election)
     Path("voters.txt").write_text("k7rd-x2mq\nq4tw-9hbn\n")
     home, off = machines.config("NY-A-1").parent, "MI-A-1"
     output = ""
-    *setup, officer = blocks("sh")
+    *setup, officer, _grow = blocks("sh")
     (switch_off,) = blocks("sh", "maintenance.md")
     assert main([*shlex.split(officer)[1:], "--config", str(machines.config(WITH_SITE))]) == 0
     assert "https://mi.example.org/office#" in capsys.readouterr().out
