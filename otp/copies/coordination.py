@@ -123,7 +123,7 @@ class Coordinator(GenServer):
         """Version and nodes of the last read, until something changes. It has no records."""
         self._changes_noticed = 0
         self._queue: RecordQueue | None = None
-        if isinstance(self.records, RemoteRecords):
+        if isinstance(self.records, RemoteRecords):  # SQLite has no network, so needs no queue
             self._queue = RecordQueue(self.node, self.records.slots)
         self._ended = deque[tuple[Transaction, Outcome | Exception]]()  # threads append to it
         self._queue_timer: int | None = None

@@ -17,6 +17,7 @@ from otp.replication.events import CopyDown
 from otp.worker.gen_server import GenServer
 
 POLL_SECONDS = 2.0
+"""The time between two requests for a sign of life. A writer may always be silent for 3 s."""
 SAVES_MAX = 6
 """The writer also gets the time that so many saves take on the follower's own disk."""
 

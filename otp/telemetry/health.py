@@ -199,6 +199,11 @@ def _give_ups(facts: Facts) -> Findings:
 
 
 def _stuck_workers(facts: Facts) -> Findings:
+    """Finds the workers that have finished no call for `STUCK_SECONDS`, after a caller gave up.
+
+    A durable shard's `call_timeout` usually ends a hang first. Otherwise its warning takes up to 10
+    seconds longer, or 10 minutes (`front.ATTEMPT_SECONDS_MAX`) if the call came from another node.
+    """
     for calls in facts.calls:
         stalled = {pid: age for pid, age in calls.stalled.items() if age >= STUCK_SECONDS}
         if not stalled:

@@ -75,7 +75,10 @@ def _is_rank_by_headings(body: Body, j: int, ranks: dict[int, int]) -> bool:
 
 
 def _continues_ranking(body: Body, j: int, ranks: dict[int, int]) -> bool:
-    """Returns whether a column after the ranks adds a new name to ballots that use them all."""
+    """Returns whether a column after the ranks adds a new name to ballots that use them all.
+
+    Its heading does not matter, but at least 90% of its names must do so (see `FEW`).
+    """
     if j < max(ranks):
         return False
 

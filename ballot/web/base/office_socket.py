@@ -2,7 +2,8 @@
 
 Each request has a Unix socket of its own, on which both sides write parts of it: the fields and
 messages of ASGI. The first process has parsed the request already, so the other one does not parse
-HTTP, and cannot understand a request in another way.
+HTTP, and cannot understand a request in another way. With a socket for each request, a slow
+transfer holds up no other request.
 """
 
 from __future__ import annotations
