@@ -5,6 +5,7 @@ The two officers are those of `make_votes.py`.
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.office.database import OfficeStore
-from tests.compat.elections.cluster import Cluster
+from tests.compat.elections.cluster import Cluster, run
 from tests.compat.elections.envelopes import questions, vote_secretly, voter
 from tests.compat.elections.make_votes import FAR, backup, choose, done, members, seal, sign_in
 from tests.compat.elections.pages import Browser, code_of, status_page, vote
@@ -377,6 +378,12 @@ class Meetings:
             found.append({"key": key, "file": name, "code": final.get("code", "")})
         return found
 
+    def whole_vote(self, final: dict[str, Any]) -> dict[str, Any]:
+        """`vote.zip` of a secret vote, and what `ballot verify` tells one of its members."""
+        make_export(self.data, self.ann, f"/api/elections/{final['key']}/vote.zip", "vote.zip")
+        said = run("verify", str(self.data / "files/vote.zip"), "--code", final["code"], "--json")
+        return {"code": final["code"], "verified": json.loads(said)}
+
 
 def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[str, Any]:
     """Returns what later versions must find. Adds codes and histories to `votes`."""
@@ -384,8 +391,9 @@ def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[s
     make.ben.press(make.ben.open("/office").with_field("email"), email=ADDRESS)
     stewards = make.stewards()  # the first to end: see `archive_first_vote`
     final = [*make.exports(stewards), *make.exports(make.dues()), *make.exports(make.jetty())]
+    treasurer = make.treasurer()
     final += [
-        *make.exports(make.treasurer()),
+        *make.exports(treasurer),
         *make.exports(make.auditor()),
         *make.exports(make.lift(), public=False),
     ]
@@ -404,6 +412,7 @@ def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[s
     return {
         "address": ADDRESS,
         "final": final,
+        "whole": make.whole_vote(treasurer),
         "chair": chair,
         "roof": roof,
         "meeting": meeting,

@@ -109,7 +109,7 @@ def table(officer: Browser, key: str) -> dict[str, str]:
 
 
 def make_export(data: Path, browser: Browser, path: str, name: str) -> None:
-    """Saves an `export.zip` in `files`, once all communities have signed it with their old keys."""
+    """Saves a site's export in `files`, once all communities have signed it with their old keys."""
     file = data / "files" / name
 
     def look() -> None:

@@ -37,6 +37,16 @@ def test_signed_exports_are_verified(data, expected, monkeypatch):
         run("verify", each["file"], "--all", "--fingerprints", "communities.txt", *code)
 
 
+@pytest.mark.parametrize("archive", archives("", after="abe4c80f"))
+def test_the_download_of_a_whole_vote_proves_the_same(data, expected, monkeypatch):
+    monkeypatch.chdir(data / "files")
+    whole = expected["votes"]["meetings"]["whole"]
+
+    found = json.loads(run("verify", "vote.zip", "--code", whole["code"], "--json"))
+
+    assert [*differences(whole["verified"], found)] == []
+
+
 @since("9350c9e")
 def test_the_tree_and_the_procfile_are_accepted(data):
     otp(data, "check", "tree.yaml")
