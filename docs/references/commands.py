@@ -110,14 +110,13 @@ def _section(
 ) -> str:
     rows = [row for row in _rows(parser) if row not in shared_rows]
     shared = [_VALUE.sub("", row[0]) for row in _rows(parser) if row in shared_rows]
-    if shared:
-        rows.append((", ".join(shared), "[shared](#shared-arguments)"))
     about = parser.description or summary
     return md.blocks(
         f"### {name}",
         *_text(f"{about[0].upper()}{about[1:].removesuffix('.')}."),
         md.fenced("text", " ".join([name, *_usage(parser, _arguments(parser))])),
         md.table(("argument", "meaning"), rows),
+        f"[Shared arguments](#shared-arguments): {', '.join(shared)}." if shared else "",
         *(text for text in _conflicts(parser) if text not in shared_conflicts),
         *_text(parser.epilog or "") if name not in _FILE_PAGES else [_FILE_PAGES[name]],
     )

@@ -99,7 +99,8 @@ def missing_arguments(parser: argparse.ArgumentParser, name: str, text: str) -> 
             if (section := sections(text, "###").get(full)) is None:
                 yield full
                 continue
-            rows = first_cells(section) | {"-h", "--help"}
+            shared = "".join(re.findall(r"^\[Shared arguments\].*", section, re.MULTILINE))
+            rows = first_cells(section) | {"-h", "--help", *re.findall(r"`([^`]+)`", shared)}
             for each in command._actions:
                 names = each.option_strings or [str(each.metavar or each.dest.upper()).split()[0]]
                 if each.help != argparse.SUPPRESS:
