@@ -151,9 +151,9 @@ def _has_marks(body: Body, boxes: dict[int, _Box]) -> bool:
 def _are_ranks(body: Body, boxes: dict[int, _Box], *, has_ids: bool, has_batches: bool) -> bool:
     """Returns whether the numbers are ranks. "Monday (2)" can also be an option in a poll.
 
-    Unless the user or the headings settle it, more lines must speak for ranks than for options,
-    and at most 30% of the marked lines for options. Plurality needs more evidence if neither ids
-    nor headings suggest ranks: 80% valid rankings, `RANKINGS_MIN` lines that speak for ranks, and
+    Unless the user or the headings settle it, no fewer lines may speak for ranks than for options,
+    and at most 30% of the marked lines for options. Plurality needs more evidence without batches
+    or headings of ranks: 80% valid rankings, `RANKINGS_MIN` lines that speak for ranks, and
     more lines with too many crosses than lines that speak for options.
 
     Sets `has_two_readings` of the table if the lines also allow the opposite.
