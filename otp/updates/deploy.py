@@ -276,7 +276,9 @@ class Deployer:
                 self._code.has_passed = False  # it is set before the link moves, which may fail
                 outcome = yield from self._undo(rollout, before)
                 raise UpdateAborted(f"{error}; {outcome}", state=error.state) from None
-            self._summary.report(committed=True, step="reloading")  # first: no undo follows now
+            # The link has moved, so the outcome must say so even if the next report fails.
+            self._summary.info = replace(self._summary.info, committed=True)
+            self._summary.report(step="reloading")
             self._summary.warn(warning)
             # No wait until the pins are set again: `record` clears them, and a child that
             # restarted in between would get code that no longer knows it.

@@ -502,7 +502,7 @@ class ProcessReplacer:
         """Starts a process. Returns the child after its trial period, or the `Failure`."""
         supervisor = self._supervisors.supervisor_at(path[:-1])
         answer = yield from self._ask_in_turn(path, request)
-        self._update.to_return.discard(path)
+        self._update.to_return.pop(path, None)
         if isinstance(answer, ChildInfo):
             self._progress.emit(path, "started" if answer.process else "finished", answer.pid, why)
         if isinstance(answer, ChildInfo) or error_word(answer) == "start_failed":
@@ -581,7 +581,7 @@ class ProcessReplacer:
 
     def _note_stop(self, path: Path) -> None:
         if self._supervisors.child(path).is_active:
-            self._update.to_return.add(path)
+            self._update.to_return[path] = None
 
     def stop(self, path: Path, *, returns: bool = False) -> Steps[None]:
         """Stops a child. `returns` means that this update will start it again."""

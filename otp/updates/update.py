@@ -69,8 +69,8 @@ class Update:
         self.cancelled_by = ""
         self.next_pause = 0.0
         """The `pause` of the child that was replaced last."""
-        self.to_return: set[Path] = set()
-        """The running children that it has stopped, and has not tried to start since."""
+        self.to_return: dict[Path, None] = {}
+        """The running children that it has stopped, in that order, and not tried to start since."""
         self._exceptions_before = containment.count
         self._pause = pause
         self._changed = changed
@@ -103,11 +103,14 @@ class Update:
 
     def _bring_back(self) -> None:
         """An exception may have come between a stop and its start, where no step expects one."""
-        for path in self.to_return:
+        for path in reversed(self.to_return):
             child = self.supervisors.child(path)
             if child.parent and child.spec and not self.is_stopped(path):
-                request = e.ReplaceChild(child.id, if_failed="resume")
-                self.supervisors.request(child.parent.pid, request, lambda answer: None)
+                for request in (
+                    e.ReplaceChild(child.id, if_failed="resume"),
+                    e.StartAfter(first="", ids=(child.id,)),  # in case it must wait for a sibling
+                ):
+                    self.supervisors.request(child.parent.pid, request, lambda answer: None)
 
     def _end_plainly(self, problem: str) -> None:
         """An update that never ends would hold up all later ones."""

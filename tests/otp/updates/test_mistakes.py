@@ -13,6 +13,7 @@ from otp.core.containment import Fatal
 from otp.spec import encode
 from otp.spec.diff import digest
 from otp.spec.replicas import expanded
+from otp.updates.replace import ProcessReplacer
 from tests.otp.programs import ROOT
 from tests.otp.updates.simulated_node import SimulatedNode, ignore
 from tests.support.containing import PROBLEM, Planted, containing
@@ -110,8 +111,8 @@ def check(kind, failing_call):
 FATAL = ("Driver.", "Update._finished", "Update.until.<locals>.begin.<locals>.end")
 QUEUE = {"_changed", "_begin_next"}
 """The driver and the queue of updates belong to the core, with all that these two call."""
-OF_FAKES = "Update.results_of.<locals>.done"
-"""The real `ReleaseManager` contains it."""
+OF_FAKES = "done"
+"""The real `ReleaseManager` contains this callback of `Update.results_of`, with its calls."""
 
 
 @pytest.mark.parametrize(
@@ -137,11 +138,33 @@ def test_an_update_with_a_bug_ends_honestly_and_leaves_all_running(kind, each):
             check(kind, number)
         except (Fatal, Planted) as error:
             frames = [frame.name for frame in extract_tb((error.__cause__ or error).__traceback__)]
-            if not (name.startswith((*FATAL, OF_FAKES)) or QUEUE & {*frames}):
+            if not (name.startswith(FATAL) or {*QUEUE, OF_FAKES} & {*frames}):
                 bad[name] = f"call {number} has ended the node"
         except AssertionError as error:
             bad[name] = f"call {number}: {str(error)[:300]}"
     assert not bad, "\n".join(f"{name}: {problem}" for name, problem in bad.items())
+
+
+@pytest.mark.parametrize("strategy", ["one_for_one", "rest_for_one", "one_for_all"])
+@pytest.mark.parametrize("ready", [None, "notify"])
+def test_siblings_come_back_in_order_after_a_bug_between_stop_and_start(
+    monkeypatch, strategy, ready
+):
+    def restart(*args, **options):
+        raise Planted("restart")
+
+    ids = tuple("abcdef")
+    children = [otp.ChildSpec(id, command=["true"], ready=ready) for id in ids]
+    node = SimulatedNode(encode.tree(otp.Supervisor("root", children, strategy=strategy)))
+    before = {process.serial for process in node.processes}
+    monkeypatch.setattr(ProcessReplacer, "restart", restart)
+
+    with containing():
+        assert node.run(requests.Update("x", restart=(ids,))).state == "failed"
+        node.settle()
+
+    assert tuple(process.address for process in node.processes if process.has_started) == ids
+    assert not before & {process.serial for process in node.processes}
 
 
 def test_each_handler_of_a_failed_update_also_gets_unexpected_exceptions():
