@@ -34,9 +34,9 @@ from tests.system.visitors.secret_votes import SecretVote
 
 FORBIDDEN = re.compile(
     r"(?i).{0,60}(communit|\bnodes?\b|\bclusters?\b|second link|independent|(an)?other sites?\b"
-    r"|(?<!who )\bcopies\b|\b(a|no|one|own|the) copy\b|/map\b).{0,60}"
+    r"|(?<!who )\bcopies\b|(?<!could keep )\b(a|no|one|own|the) copy\b|/map\b).{0,60}"
 )
-"""Somebody "who copies" a disk, or copies a vote, is another matter."""
+"""Somebody "who copies" a disk or a vote, or "could keep a copy" of a key, is another matter."""
 SHOWN_VALUES = re.compile(r'\b(?:aria-label|content|data-[\w-]+|href|placeholder|title)="([^"]*)"')
 """Attributes that people read, that a script shows to them, or that they follow."""
 PAGES = sorted(
