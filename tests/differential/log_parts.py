@@ -32,6 +32,8 @@ allowances = set()
 """Those that apply in this process."""
 in_calls = set()
 """The numbers of the records that calls have logged in this process."""
+enabled = set()
+"""The pairs of a logger and a level that have let a call's record pass."""
 listeners = []
 unplain = set()
 """The loggers and handlers that can read every field."""
@@ -163,6 +165,10 @@ def log(logger, level, number, place="extra", kind="number", is_call=False):
     extra = {"number": number}
     if is_allowed("read", number):
         _note_readers(logger, number, place, kind)
+        if logger.isEnabledFor(level):
+            enabled.add((logger, level))
+        elif (logger, level) in enabled and place in ("args", "msg", "dict"):
+            note("may_touch", number, "text")  # the worker may not know the new level yet
 
     allowance, text = AS_TEXT.get(kind, ("", ""))
     if place == "extra":

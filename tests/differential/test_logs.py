@@ -25,6 +25,11 @@ def test_random_setups_differ_only_by_allowances_that_are_all_needed():
     assert f"needed: {' '.join(sorted(ROWS))}\n" in done.stdout
 
 
+def test_a_message_may_be_formatted_just_after_its_level_was_raised():
+    done = judge("--seed=40801672", "--setups=1")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.parametrize("name", ROWS)
 def test_each_allowance_has_a_row_in_the_reference(name):
     page = (ROOT / "docs/otp/executor-reference.md").read_text(encoding="utf-8")
