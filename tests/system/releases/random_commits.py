@@ -119,6 +119,8 @@ class Run:
 
     def _deploy(self, files: Files) -> None:
         self._commit(files)
+        if files == self.running and any(one.keys() - files for one in self.reports.values()):
+            self.needs_force = True  # a plug-in has come and gone: see "Limits in place"
         end = self._request_deploy()
         assert end.state == "done", end.problem
         if not end.deploy.is_unchanged:
