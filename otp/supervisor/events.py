@@ -221,7 +221,7 @@ class ProcessDelayed(msgspec.Struct, frozen=True):
 class StopWaiting(msgspec.Struct, frozen=True):
     """Handle other inputs while this child starts, as if it had a readiness probe.
 
-    The child is a supervisor that may never start, unless a deploy gets past its parent.
+    The child is a supervisor that may never start, so restarts, stops and deploys must not wait.
     """
 
     key: int

@@ -117,6 +117,8 @@ class RealSite:
                     psutil.Process(row.pid).kill()
 
     def otp(self, *words: str) -> str:
+        if words[0] == "run":  # it waits for a failing group that has no `ready` probe
+            words += ("--timeout", f"{PATIENCE_SECONDS:g}")
         done = self._project.otp(*words)
         if words[0] == "stop":
             self._await_exit()
