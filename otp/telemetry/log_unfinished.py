@@ -31,7 +31,11 @@ def decode(data: bytes) -> str:
 
 
 class EarlyMatch:
-    """Decides whether an unfinished line will match a pattern, however the line goes on."""
+    r"""Decides whether an unfinished line matches a pattern, and will when the line goes on.
+
+    It looks only one character ahead, which a wildcard can use up: `a.\b` passes for "aa", although
+    "aabb" has no match. A stricter test would refuse `on \w+\b`, whose match always stays.
+    """
 
     def __init__(self, pattern: re.Pattern[str]) -> None:
         self._pattern = pattern

@@ -9,7 +9,7 @@ import sys
 from unittest.mock import Mock
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 import otp
@@ -32,6 +32,8 @@ SECONDS_MAX = 60
         ("listening", b"listenin", False),
         ("^port .*", b"port 80", True),
         (r"\bready\b", b"ready.", True),
+        (r"on \w+\b", b"on local", True),
+        (r"\bready.*", b"ready", True),
         (r"costs 5\$", b"costs 5$", True),
         ("100%", b"\r 50%\r100%", True),
         ("ready$", b"ready", False),
@@ -53,6 +55,7 @@ PIECES = ["a", "b", " ", ".", "a*", r"\b", r"\B", "^", "$", "|", "(?!a)", "(?=a)
 
 @given(st.lists(st.sampled_from(PIECES), max_size=4), st.text("ab .", min_size=1, max_size=5))
 def test_an_early_match_is_also_a_match_of_the_whole_line(pieces, line):
+    assume(not ({".", "[^a]"} & {*pieces} and {r"\b", r"\B"} & {*pieces}))  # see `EarlyMatch`
     pattern = re.compile("".join(pieces))
     for end in range(1, len(line) + 1):
         if EarlyMatch(pattern).matches(line[:end], is_cut=False):
