@@ -419,3 +419,17 @@ def test_the_advice_for_a_migration_behind_a_crash_loop_leads_to_the_repair():
     assert node.starts[-1] == ("migrate", "v3")
     assert node.running() == {"worker": "v3", "web": "v3"}
     assert node.updates.conditions() == []
+
+
+@pytest.mark.parametrize("strategy", ["one_for_one", "rest_for_one", "one_for_all"])
+def test_a_failed_deploy_does_not_end_the_retries_of_the_old_migration(strategy):
+    node = Shop(nested(migration(), program("web"), strategy=strategy, **PATIENT))
+    node.breaks("migrate", "start", releases=("v2", "v3"))
+    node.run(requests.Update("boot", restart=(("app",),)))
+
+    assert "shop/app/migrate failed" in node.run(requests.Deploy("during the outage")).problem
+    node.breaks("nothing")
+    node.settle()
+
+    assert node.running() == {"app/web": "v2"}
+    assert node.starts.count(("app/migrate", "v3")) == 1
