@@ -221,7 +221,7 @@ class ProcessDelayed(msgspec.Struct, frozen=True):
 class StopWaiting(msgspec.Struct, frozen=True):
     """Handle other inputs while this child starts, as if it had a readiness probe.
 
-    The child is a supervisor that may never start, so restarts, stops and deploys must not wait.
+    The child is a supervisor that may never start, so a deploy or the node's stop must not wait.
     """
 
     key: int

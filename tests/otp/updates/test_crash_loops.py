@@ -433,3 +433,20 @@ def test_a_failed_deploy_does_not_end_the_retries_of_the_old_migration(strategy)
 
     assert node.running() == {"app/web": "v2"}
     assert node.starts.count(("app/migrate", "v3")) == 1
+
+
+@pytest.mark.parametrize("strategy", ["rest_for_one", "one_for_all"])
+def test_a_node_stops_at_any_moment_of_a_group_that_never_starts(strategy):
+    children = child("a"), child("bad"), child("b")
+    group = WireSupervisor("group", children, strategy=strategy, **PATIENT)
+    for events in range(30):
+        node = Shop(nested(child("first"), group))
+        root = node.supervisors.root
+        node.breaks("bad", "start")
+        node.updates.begin(requests.Update("boot", restart=(("app",),)))
+        node.go_on(events)
+
+        node.supervisors.stop(root)
+        node.settle()
+
+        assert not node.processes

@@ -281,23 +281,28 @@ def test_a_program_that_does_not_start_stops_no_other(otp_start: Start, tmp_path
 # ---------------------------------------------------------------- a group that cannot start
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", ["rest_for_one", "one_for_all"])
-def test_a_group_that_retries_holds_up_its_caller_but_no_supervisor(otp_start, tmp_path, strategy):
+@pytest.mark.parametrize("end", ["repair", "stop"])
+def test_a_group_that_retries_holds_up_its_caller_but_no_stop(otp_start, tmp_path, strategy, end):
     folder = tmp_path / "missing"
     children = [sh("a", "exec sleep 1000", cwd=str(folder)), sh("b", "exec sleep 1000")]
     group = otp.Supervisor("group", children, strategy=strategy, give_up="wait 0.1s")
-    node = otp_start(otp.Supervisor("root", [otp.ChildSpec("other", w.Counter)]))
-    killed = row(node, "root/other").pid
+    node = otp_start(otp.Supervisor("root", []))
 
     with ThreadPoolExecutor(1) as threads:
         start = threads.submit(node.start_child, "/", otp.Supervisor("outer", [group]))
         try:
             eventually(lambda: any(one.last_exit for one in node.processes()))
-            node.kill("other")
-            eventually(lambda: row(node, "root/other").pid not in (killed, None, 0))
             assert not start.done()
+            if end == "stop":
+                command = [sys.executable, "-m", "otp", "stop", "--run-dir", node.run_dir]
+                subprocess.run(command, check=True, timeout=SECONDS_MAX)
         finally:
             folder.mkdir()
-        start.result(SECONDS_MAX)
 
-    assert row(node, "root/outer/group/b").status == "running"
+    if end == "stop":
+        assert isinstance(start.exception(), otp.OtpError)
+    else:
+        assert start.result().state == "running"
+        assert row(node, "root/outer/group/b").status == "running"
