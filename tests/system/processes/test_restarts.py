@@ -306,3 +306,29 @@ def test_a_group_that_retries_holds_up_its_caller_but_no_stop(otp_start, tmp_pat
     else:
         assert start.result().state == "running"
         assert row(node, "root/outer/group/b").status == "running"
+
+
+@pytest.mark.long
+def test_keeping_such_a_group_stopped_ends_the_restart_that_waits(otp_start, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    folder = tmp_path / "folder"
+    folder.mkdir()
+    children = [sh("a", "exec sleep 1000", cwd=str(folder)), sh("b", "exec sleep 1000")]
+    group = otp.Supervisor("group", children, strategy="rest_for_one", give_up="wait 0.1s")
+    node = otp_start(otp.Supervisor("root", [otp.Supervisor("outer", [group])]))
+    folder.rmdir()
+
+    def run(*arguments):
+        command = [sys.executable, "-m", "otp", *arguments, "--run-dir", node.run_dir]
+        return subprocess.run(command, check=False, capture_output=True, timeout=SECONDS_MAX)
+
+    with ThreadPoolExecutor(1) as threads:
+        restart = threads.submit(run, "restart", "outer")
+        eventually(lambda: any(str(folder) in str(one.last_exit) for one in node.processes()))
+        assert not restart.done()
+
+        run("stop", "--keep", "outer/group").check_returncode()
+
+    assert b"cancelled by `otp stop`" in restart.result().stderr
+    assert row(node, "root/outer").status == "running"
+    assert row(node, "root/outer/group").status != "running"
