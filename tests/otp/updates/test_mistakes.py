@@ -3,7 +3,7 @@
 import ast
 import gc
 import sys
-from traceback import extract_tb
+from traceback import walk_tb
 
 import pytest
 
@@ -109,10 +109,10 @@ def check(kind, failing_call):
 
 
 FATAL = ("Driver.", "Update._finished", "Update.until.<locals>.begin.<locals>.end")
-QUEUE = {"_changed", "_begin_next"}
+QUEUE = {"UpdateQueue._changed", "UpdateQueue._begin_next"}
 """The driver and the queue of updates belong to the core, with all that these two call."""
-OF_FAKES = "done"
-"""The real `ReleaseManager` contains this callback of `Update.results_of`, with its calls."""
+OF_FAKES = "Update.results_of.<locals>.done"
+"""The real `ReleaseManager` contains this callback, with its calls."""
 
 
 @pytest.mark.parametrize(
@@ -137,8 +137,9 @@ def test_an_update_with_a_bug_ends_honestly_and_leaves_all_running(kind, each):
         try:
             check(kind, number)
         except (Fatal, Planted) as error:
-            frames = [frame.name for frame in extract_tb((error.__cause__ or error).__traceback__)]
-            if not (name.startswith(FATAL) or {*QUEUE, OF_FAKES} & {*frames}):
+            frames = walk_tb((error.__cause__ or error).__traceback__)
+            callers = {frame.f_code.co_qualname for frame, _ in frames}
+            if not (name.startswith(FATAL) or {*QUEUE, OF_FAKES} & callers):
                 bad[name] = f"call {number} has ended the node"
         except AssertionError as error:
             bad[name] = f"call {number}: {str(error)[:300]}"
