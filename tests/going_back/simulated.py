@@ -352,8 +352,13 @@ class SimulatedSite:
         return found
 
     def wait(self, seconds: float) -> None:
-        if self._node is not None:
-            self._node.run_until(ignore, seconds)
+        if (node := self._node) is None:
+            return
+        node.run_until(ignore, seconds)
+
+        # A crash that the root has yet to count may already have doomed the node.
+        if not node.root.spec.give_up:
+            node.run_until(lambda: not node.root._machine._mailbox.exits, BRIEF_SECONDS)
 
     def reaches(self, condition: Callable[[], bool], *, briefly: bool = False) -> bool:
         if self._node is None:

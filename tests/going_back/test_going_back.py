@@ -32,6 +32,10 @@ def test_the_messages_lead_back_to_the_last_good_release():
     assert seen["deploy --no-migrate"]
 
 
+def test_a_node_that_is_doomed_before_a_repair_goes_back_offline():
+    assert play([5000046, 37560300])["rollback --offline"]
+
+
 @pytest.mark.long
 def test_many_trees_and_defects_never_lose_the_way_back():
     seen = play([*range(1, 151), 8421500])  # in the last one, nothing retries the old migration
