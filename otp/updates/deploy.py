@@ -434,12 +434,10 @@ class Deployer:
         if child.spec is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
         had_finished = child.has_finished
-        # If the old migration is being retried, that must go on: children may be waiting for it.
-        if_failed: e.IfFailed = "fail" if child.is_restarting else "stay"
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._progress.enter(path, "starting")
         with self._releases.override_release(run, new):
-            request = e.ReplaceChild(id, run=run, if_failed=if_failed, may_finish=True)
+            request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
             answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):
             self._progress.emit(path, "finished")

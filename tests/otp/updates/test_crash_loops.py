@@ -422,17 +422,20 @@ def test_the_advice_for_a_migration_behind_a_crash_loop_leads_to_the_repair():
 
 
 @pytest.mark.parametrize("strategy", ["one_for_one", "rest_for_one", "one_for_all"])
-def test_a_failed_deploy_does_not_end_the_retries_of_the_old_migration(strategy):
+def test_a_migration_that_fails_in_a_deploy_is_no_longer_retried(strategy):
     node = Shop(nested(migration(), program("web"), strategy=strategy, **PATIENT))
     node.breaks("migrate", "start", releases=("v2", "v3"))
     node.run(requests.Update("boot", restart=(("app",),)))
 
     assert "shop/app/migrate failed" in node.run(requests.Deploy("during the outage")).problem
+    assert "shop/app/migrate holds up shop/app/web" in node.info.deploy.next_step
     node.breaks("nothing")
     node.settle()
 
-    assert node.running() == {"app/web": "v2"}
+    # In place, a retry would run the new migration again, which may be half applied.
+    assert node.starts[-1] == ("app/migrate", "v3")
     assert node.starts.count(("app/migrate", "v3")) == 1
+    assert not node.running()
 
 
 @pytest.mark.parametrize("strategy", ["rest_for_one", "one_for_all"])

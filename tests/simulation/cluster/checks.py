@@ -105,7 +105,7 @@ class Checks:
             self.start_failed(node, info.child.removeprefix("shop/"))
         next_step = info.deploy.next_step if info.deploy else ""
         if info.problem.startswith("shop/migrate failed") and "holds up" in next_step:
-            self.start_failed(node, "migrate")  # without `give_up`, nothing repeats a first run
+            self.start_failed(node, "migrate")  # nothing repeats it after a deploy's run
         if info.deploy and info.deploy.kind == "deploy" and info.state == "done":
             has_run = (node, info.deploy.release) in self._migrated
             require(
