@@ -30,9 +30,7 @@ NEVER_PROVOKED = {
     502: "it comes from the reverse proxy",
 }
 """The documented statuses that no route is recorded with, and the reason."""
-REFUSAL_EXCEPTIONS = {
-    ("GET /api/elections/{facility}/{id}/vote.zip", status): NEW for status in (403, 404, 409, 503)
-}
+REFUSAL_EXCEPTIONS = {}
 """Refusals of single routes that are not recorded, with the reason or `NEW`."""
 PAGES_WITH_STATUSES = ("http-api.md", "sites.md", "timeouts.md")
 NEW_VARIABLES = set()
