@@ -128,11 +128,20 @@ class NextStep:
             if not (path in in_loop or _is_down(child)):
                 continue
 
+            state = f"{path} keeps failing"
+            if migration := self._failed_migration_before(path):
+                state = f"the failed {migration} holds up {path}"
             if way_back and any(map(self._releases.includes, leaves(child.spec))):
-                return f"{path} keeps failing; if it stays so, use `{way_back}`"
+                return f"{state}; if it stays so, use `{way_back}`"
             if command := self._without(path):
-                return f"{path} keeps failing; to go on without it, use `{command}`"
-            return f"{path} keeps failing; see `otp logs {path}`"
+                return f"{state}; to go on without it, use `{command}`"
+            return f"{state}; see `otp logs {migration or path}`"
+        return ""
+
+    def _failed_migration_before(self, path: str) -> str:
+        for member in holding_migrations(self._supervisors):
+            if member.child.has_failed_start and path in held_up_by(member.child):
+                return member.display_path
         return ""
 
     def _further_back(self) -> list[str] | None:

@@ -438,6 +438,20 @@ def test_a_migration_that_fails_in_a_deploy_is_no_longer_retried(strategy):
     assert not node.running()
 
 
+def test_the_last_line_names_the_failed_migration_that_a_crashed_child_waits_for():
+    node = Shop(nested(migration(), program("web"), strategy="one_for_all", **PATIENT))
+    node.breaks("migrate", "start", releases=("v2", "v3"))
+    [web] = node.processes
+    node.spawner.exit(web, CRASH)
+    node.go_on_until(lambda: node.starts and not node.processes)
+
+    info = node.run(requests.Deploy("during the outage"))
+
+    assert info.deploy.next_step == (
+        "the failed shop/app/migrate holds up shop/app/web; if it stays so, use `otp rollback`"
+    )
+
+
 @pytest.mark.parametrize("strategy", ["rest_for_one", "one_for_all"])
 def test_a_node_stops_at_any_moment_of_a_group_that_never_starts(strategy):
     children = child("a"), child("bad"), child("b")
