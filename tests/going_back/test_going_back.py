@@ -32,8 +32,13 @@ def test_the_messages_lead_back_to_the_last_good_release():
     assert seen["deploy --no-migrate"]
 
 
-def test_a_node_that_is_doomed_before_a_repair_goes_back_offline():
-    assert play([5000046, 37560300])["rollback --offline"]
+@pytest.mark.parametrize("seed", [5000046, 37560300])
+def test_a_node_that_is_doomed_before_a_repair_goes_back_offline(seed):
+    story = []
+    simulated.play(seed, tell=story.append)
+
+    repairs = [step for step in "\n".join(story).split("\n--- ") if step.startswith("repair")]
+    assert any("$ otp rollback --offline" in step for step in repairs)
 
 
 @pytest.mark.long

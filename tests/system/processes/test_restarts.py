@@ -17,7 +17,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import RUNS_DIR
 from otp.spec.encode import start_child
 from otp.testing import Expect, Start, eventually
-from tests.otp.programs import environ
+from tests.otp.programs import environ, run_otp
 from tests.support.shared_node import Grow
 from tests.system import odd_workers as odd
 from tests.system import workers as w
@@ -296,8 +296,7 @@ def test_a_group_that_retries_holds_up_its_caller_but_no_stop(otp_start, tmp_pat
             eventually(lambda: any(one.last_exit for one in node.processes()))
             assert not start.done()
             if end == "stop":
-                command = [sys.executable, "-m", "otp", "stop", "--run-dir", node.run_dir]
-                subprocess.run(command, check=True, timeout=SECONDS_MAX)
+                run_otp("stop", "--run-dir", node.run_dir).check_returncode()
         finally:
             folder.mkdir()
 
@@ -318,17 +317,13 @@ def test_keeping_such_a_group_stopped_ends_the_restart_that_waits(otp_start, tmp
     node = otp_start(otp.Supervisor("root", [otp.Supervisor("outer", [group])]))
     folder.rmdir()
 
-    def run(*arguments):
-        command = [sys.executable, "-m", "otp", *arguments, "--run-dir", node.run_dir]
-        return subprocess.run(command, check=False, capture_output=True, timeout=SECONDS_MAX)
-
     with ThreadPoolExecutor(1) as threads:
-        restart = threads.submit(run, "restart", "outer")
+        restart = threads.submit(run_otp, "restart", "outer", "--run-dir", node.run_dir)
         eventually(lambda: any(str(folder) in str(one.last_exit) for one in node.processes()))
         assert not restart.done()
 
-        run("stop", "--keep", "outer/group").check_returncode()
+        run_otp("stop", "--keep", "outer/group", "--run-dir", node.run_dir).check_returncode()
 
-    assert b"cancelled by `otp stop`" in restart.result().stderr
+    assert "cancelled by `otp stop`" in restart.result().stderr
     assert row(node, "root/outer").status == "running"
     assert row(node, "root/outer/group").status != "running"
