@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import sys
 import tempfile
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -23,7 +22,7 @@ from otp.core import short_path
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
 from tests.support.mistakes import MistakesFile
-from tests.support.orphans import describe, mark_session, survivors
+from tests.support.orphans import describe, mark_session, stop_site_node, survivors
 from tests.support.shared_node import Grow, SharedNode
 
 if TYPE_CHECKING:
@@ -84,9 +83,7 @@ def no_orphans() -> Iterator[None]:
     mark = mark_session()
     yield
     SHARED_CHROMIUM.close()
-    # All sites in this process share a node for their jobs. Tests of `otp` never import it.
-    if site_node := sys.modules.get("ballot.web.base.site_node"):
-        site_node.NODE.stop()
+    stop_site_node()
     left = survivors(mark)
     report = [describe(process) for process in left]
     for process in left:

@@ -13,6 +13,14 @@ import pytest
 from otp.cli import main
 from otp.client.run_dir import RUNS_DIR, exit_text
 from tests.otp.programs import COUNTER, SUPERVISORS, Command, write
+from tests.support.orphans import stop_site_node
+
+
+@pytest.fixture
+def caplog(caplog):
+    """The idle node of an earlier test's site could otherwise stop at any time, and log that."""
+    stop_site_node()
+    return caplog
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ by ancestry, as long as they are not double-forked.
 from __future__ import annotations
 
 import os
+import sys
 import uuid
 from collections.abc import Iterable
 from contextlib import suppress
@@ -19,6 +20,12 @@ from otp.core.system.linux import subtree
 MARK = "OTP_TEST_SESSION"
 # How long processes that are about to end may take; a node stops its tree in less.
 GONE_SECONDS_MAX = 10.0
+
+
+def stop_site_node() -> None:
+    """Stops the node that all sites in this process share. Tests of `otp` must not import it."""
+    if site_node := sys.modules.get("ballot.web.base.site_node"):
+        site_node.NODE.stop()
 
 
 def mark_session() -> str:

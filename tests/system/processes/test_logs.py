@@ -247,27 +247,31 @@ def test_a_flood_is_completely_in_the_log_file(grow: Grow, logged: Logged) -> No
 def test_no_unread_line_is_lost_when_the_logger_is_killed(
     grow: Grow, logged: Logged, tmp_path: Path
 ) -> None:
-    code = "read x <gate; sleep 0.2; for i in 1 2 3; do echo $i; done; exit 7"
     os.mkfifo(tmp_path / "gate")
-    quick = program("quick", code, cwd=str(tmp_path))
-    slow = program("slow", "while :; do echo $(( i += 1 )); sleep 0.05; done")
-    node = grow(tree(quick, slow))
-    eventually(lambda: logged.texts("root/slow"))
+    quick = program("quick", "read x <gate; seq 3; exit 7", cwd=str(tmp_path))
+    code = "for i in 1 2 3; do read x <gate$i; echo $i; touch printed$i; done; exec sleep 1000"
+    numbers = ["1", "2", "3"]
+    for number in numbers:
+        os.mkfifo(tmp_path / f"gate{number}")
+    node = grow(tree(quick, program("slow", code, cwd=str(tmp_path))))
+
     freeze(node, "logger")
     with node.expect(otp.ChildExited, "root/quick") as exited:
         (tmp_path / "gate").write_text("go\n")
     assert exited.report.reason.text == "exit code 7"
-    for _ in range(3):
-        written = len(logged.texts("root/slow"))
+
+    # A line that it has read but not written would die with it, so it is frozen for each new one.
+    for number in numbers:
+        freeze(node, "logger")
+        (tmp_path / f"gate{number}").write_text("go\n")
+        eventually((tmp_path / f"printed{number}").exists)
         with node.expect(otp.ChildStarted, "otp/logger"):
             node.kill("logger")
-        # What it has read, but not written, would be lost with it: the next line is not there yet.
-        eventually(lambda written=written: len(logged.texts("root/slow")) > written)
-    ended = logged.ended("root/quick")
-    assert [line.line for line in ended if line.stream == "stdout"] == ["1", "2", "3"]
-    eventually(lambda: len(logged.texts("root/slow")) > 10)
-    numbers = [int(text) for text in logged.texts("root/slow")]
-    assert numbers == list(range(1, len(numbers) + 1))
+        eventually(lambda number=number: number in logged.texts("root/slow"))
+        logged.ended("root/quick")
+
+    assert logged.texts("root/quick") == numbers
+    assert logged.texts("root/slow") == numbers
     eventually(lambda: open_files(node.pid) < 30, what="the pipes of the dead are closed")
 
 

@@ -98,6 +98,9 @@ def traced(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server, P
         must(server, cast("the-traced-voter"))
         yield server, calls
 
+        # A stop freezes processes and then kills them, which can make strace exit with an error.
+        server.power_cut()
+
 
 def after(lines: list[str], start: int, pattern: str) -> int:
     """Returns the number of the first line from `start` on that has this pattern."""
