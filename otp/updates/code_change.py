@@ -551,6 +551,8 @@ class CodeChange:
             problems.append(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running")
         if problems:
             return f"going back failed too: {'; '.join(problems)}; see `otp status`"
+        if self.next_step.has_outage():
+            return f"the release is still {table.current.name}"
         if table.is_mixed:
             return "everything runs its previous code again"
         return f"everything runs {table.current.name} again"

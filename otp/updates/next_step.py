@@ -14,11 +14,11 @@ from otp.core.tree import WireChild, walk
 from otp.spec.diff import is_job
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.releases.memory import deploy_command
-from otp.supervisor.running import Child
+from otp.supervisor.running import Child, RunningSupervisor
 from otp.updates.deploy_plan import is_one_child, leaves
 from otp.updates.drain import serves
 from otp.updates.held_up import held_up_by, is_starting, lasting_children, stopped_blocker, way_past
-from otp.updates.migrations import holding_migrations
+from otp.updates.migrations import holding_migrations, migrations_of
 from otp.updates.outgoing import START_SECONDS_MAX
 from otp.updates.steps import Steps
 from otp.updates.update import Update
@@ -68,6 +68,14 @@ class NextStep:
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
         )
 
+    def has_outage(self) -> bool:
+        """Whether a child keeps failing after an undo, or waits for one that may never be ready."""
+        return bool(
+            stopped_blocker(self._supervisors.root, self._releases.link)
+            or holding_migrations(self._supervisors)
+            or self._past_release(has_failed=True)
+        )
+
     def _past_outage(self) -> str:
         """Names the child that has ended the update, if the outgoing release fails there too."""
         path = self._update.info.child
@@ -111,7 +119,11 @@ class NextStep:
             has_waited = self._update.info.phase == "waiting"  # in vain, for the end of this run
             if child.process and (has_waited or not child.has_failed_start):
                 return f"a run of {state}; if it hangs, use `otp stop {member.display_path}`"
-            return f"{state}; if it keeps failing, use `{way_past(child, self._releases.link)}`"
+
+            command = way_past(child, self._releases.link)
+            if child.process or child.is_restarting:
+                return f"{state}; if it keeps failing, use `{command}`"
+            return f"{state}; fix the cause and start the migration, or skip it with `{command}`"
         return ""
 
     def _past_release(self, *, has_failed: bool) -> str:
@@ -129,7 +141,7 @@ class NextStep:
                 continue
 
             state = f"{path} keeps failing"
-            if migration := self._failed_migration_before(path):
+            if migration := self._migration_to_blame(child, above):
                 state = f"the failed {migration} holds up {path}"
             if way_back and any(map(self._releases.includes, leaves(child.spec))):
                 return f"{state}; if it stays so, use `{way_back}`"
@@ -138,9 +150,14 @@ class NextStep:
             return f"{state}; see `otp logs {migration or path}`"
         return ""
 
-    def _failed_migration_before(self, path: str) -> str:
-        for member in holding_migrations(self._supervisors):
-            if member.child.has_failed_start and path in held_up_by(member.child):
+    def _migration_to_blame(self, child: Child, above: RunningSupervisor) -> str:
+        # In such a group, each retry also stops the children before the migration.
+        was_stopped = above.spec.strategy == "one_for_all" and child.last_exit == "shutdown"
+        for member in migrations_of(self._supervisors):
+            if not member.child.has_failed_start:
+                continue
+            waits = above.path_of(child.id) in held_up_by(member.child)
+            if waits or (was_stopped and member.supervisor is above):
                 return member.display_path
         return ""
 

@@ -428,7 +428,9 @@ def test_a_migration_that_fails_in_a_deploy_is_no_longer_retried(strategy):
     node.run(requests.Update("boot", restart=(("app",),)))
 
     assert "shop/app/migrate failed" in node.run(requests.Deploy("during the outage")).problem
-    assert "shop/app/migrate holds up shop/app/web" in node.info.deploy.next_step
+    assert node.info.problem.endswith("; the release is still v2")
+    advice = "shop/app/migrate holds up shop/app/web; fix the cause and start the migration"
+    assert advice in node.info.deploy.next_step
     node.breaks("nothing")
     node.settle()
 
@@ -450,6 +452,31 @@ def test_the_last_line_names_the_failed_migration_that_a_crashed_child_waits_for
     assert info.deploy.next_step == (
         "the failed shop/app/migrate holds up shop/app/web; if it stays so, use `otp rollback`"
     )
+
+
+def test_the_last_line_names_the_failed_migration_that_stops_an_earlier_child():
+    node = Shop(nested(program("web"), migration(), strategy="one_for_all", **PATIENT))
+    node.breaks("migrate", "start", releases=("v1", "v2"))
+    [web] = node.processes
+    node.spawner.exit(web, CRASH)
+    node.go_on_until(lambda: ("app/migrate", "v2") in node.starts and not node.processes)
+
+    info = node.run(requests.Rollback("during the outage"))
+
+    assert info.deploy.next_step == (
+        "the failed shop/app/migrate holds up shop/app/web; see `otp logs shop/app/migrate`"
+    )
+
+
+def test_an_undo_does_not_claim_that_everything_runs_beside_a_failing_child():
+    node = Shop(nested(program("web"), program("worker"), **PATIENT))
+    node.breaks("worker", releases=("v1", "v2"))
+    node.go_on_until(lambda: len(node.starts) > 3 and "app/worker" not in node.running())
+
+    info = node.run(requests.Rollback("during the outage"))
+
+    assert info.problem.endswith("; the release is still v2")
+    assert "is down with both releases" in info.deploy.next_step
 
 
 @pytest.mark.parametrize("strategy", ["rest_for_one", "one_for_all"])
