@@ -192,6 +192,8 @@ class CodeChange:
             if not self._crash:
                 self._crash = f"{process.path} {problem}"
                 self._crashed_path = process.path
+            if self._ends_loops:
+                self.replacer.abort_deploy = self.check_trial
             rollout.revert()
 
         def exited(above: RunningSupervisor, _: int, process: ChildProcess, reason: Reason) -> None:
@@ -551,7 +553,7 @@ class CodeChange:
             problems.append(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running")
         if problems:
             return f"going back failed too: {'; '.join(problems)}; see `otp status`"
-        if self.next_step.has_outage():
+        if self.next_step.text(has_failed=True):  # a child is down or still starting
             return f"the release is still {table.current.name}"
         if table.is_mixed:
             return "everything runs its previous code again"

@@ -68,14 +68,6 @@ class NextStep:
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
         )
 
-    def has_outage(self) -> bool:
-        """Whether a child keeps failing after an undo, or waits for one that may never be ready."""
-        return bool(
-            stopped_blocker(self._supervisors.root, self._releases.link)
-            or holding_migrations(self._supervisors)
-            or self._past_release(has_failed=True)
-        )
-
     def _past_outage(self) -> str:
         """Names the child that has ended the update, if the outgoing release fails there too."""
         path = self._update.info.child

@@ -118,6 +118,8 @@ class ProcessReplacer:
         self.guard = ShardGuard(update)
         self.not_restored: list[Path] = []
         """The children whose previous version did not start either."""
+        self.abort_deploy: Callable[[], None] | None = None
+        """Raises the reason for the undo. It is only set once a deploy's new code has crashed."""
 
     # ------------------------------------------------------------ restarting a child
 
@@ -513,6 +515,8 @@ class ProcessReplacer:
             # Leave the start to the supervisor, or the later siblings would wait forever.
             yield from self._update.ask(path, e.StartAfter(first="", ids=path[-1:]))
             self._update.check_cancelled()
+            if self.abort_deploy and not self._is_undoing():
+                self.abort_deploy()
         aborted = UpdateAborted
         if supervisor is None or supervisor.is_stopping:
             aborted = SupervisorGone
@@ -546,7 +550,7 @@ class ProcessReplacer:
             is_late = word == "waiting" and (
                 self._update.cancelled_by
                 or self._update.reactor.now() > deadline
-                or self._undoes_behind_failure(path)
+                or self._delays_undo(path)
             )
             if word not in ("interrupted", "waiting") or is_late or interruptions > TRIALS_MAX:
                 return answer
@@ -561,10 +565,14 @@ class ProcessReplacer:
                     path, phase, info_before_wait.seconds, waits=phase == "on trial"
                 )
 
-    def _undoes_behind_failure(self, path: Path) -> bool:
+    def _delays_undo(self, path: Path) -> bool:
         """An undo needs no trial, and its wait would keep the operator from going back."""
-        deploy, above = self._progress.info.deploy, self._supervisors.supervisor_at(path[:-1])
-        return bool(deploy and deploy.step == "undoing" and above and above.start_failures())
+        above = self._supervisors.supervisor_at(path[:-1])
+        return bool((self.abort_deploy or self._is_undoing()) and above and above.start_failures())
+
+    def _is_undoing(self) -> bool:
+        deploy = self._progress.info.deploy
+        return deploy is not None and deploy.step == "undoing"
 
     def check_replicas(self, path: Path, answer: Any) -> Steps[Any]:
         """Returns the answer to a start, or a `Failure` if a replica did not start.
