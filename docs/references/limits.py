@@ -209,6 +209,8 @@ OTP: Final[Mapping[str, str]] = {
         how long a deploy waits for a start without `ready` or `start_timeout`, or for a worker with
             `shutdown: infinity` to finish its messages
             | {otp.updates.policy:WAIT_SECONDS_MAX seconds}
+        how long a deploy whose new code has crashed waits for a restarting group, before it is
+            undone; `otp cancel` ends the wait | {otp.updates.replace:TURN_SECONDS_MAX seconds}
         `per_key` processes that a deploy replaces at a time
             | {otp.updates.replace:PARALLEL_MAX}
         warnings that one deploy reports | {otp.updates.progress:WARNINGS_MAX}

@@ -192,7 +192,7 @@ class CodeChange:
             if not self._crash:
                 self._crash = f"{process.path} {problem}"
                 self._crashed_path = process.path
-            if self._ends_loops:
+            if self._ends_loops and not rollout.is_reverted:
                 self.replacer.abort_deploy = self.check_trial
             rollout.revert()
 

@@ -462,7 +462,15 @@ class Deployer:
             steps = self._reloader.apply(change)
         else:
             steps = self._apply_without_migration(self._reloader, change)
-        yield from self._code.introduce(rollout, change, steps)
+
+        before = self._supervisors.tree
+        try:
+            with aborting():
+                yield from self._code.introduce(rollout, change, steps)
+        except UpdateAborted:
+            if isinstance(change, Replace) and self._supervisors.tree == before:
+                rollout.withdraw(address_of(change))  # the undo only sees changes of the tree
+            raise
         self._count_change(change)
 
     def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
@@ -513,6 +521,7 @@ class Deployer:
         """Undoes a deploy before its commit. Returns the state of the node, in words."""
         failed = self._progress.info.child
         rollout.revert()
+        self._replacer.abort_deploy = None
         self._summary.report(step="undoing")
         changes = plan(self._supervisors.tree, before)
         # New workers may need an added child, so it normally goes last. In a group restart,

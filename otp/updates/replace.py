@@ -119,7 +119,7 @@ class ProcessReplacer:
         self.not_restored: list[Path] = []
         """The children whose previous version did not start either."""
         self.abort_deploy: Callable[[], None] | None = None
-        """Raises the reason for the undo. It is only set once a deploy's new code has crashed."""
+        """Raises the cause of the undo. It is set from a crash of the new code until that undo."""
 
     # ------------------------------------------------------------ restarting a child
 
@@ -407,8 +407,10 @@ class ProcessReplacer:
                 failure = yield from self._start_tracked(
                     replacement, request, can_cancel=options.can_cancel
                 )
-        except UpdateAborted:
+        except UpdateAborted as error:
             options.revert(old)
+            if replacement.has_state and self._supervisors.process_at(path) is None:
+                error.args = (f"{error}; {old.path} lost its state",)
             if request.key and not self._comes_back(old, request):
                 return  # dynamic children come and go, which is no fault of the new code
             raise
@@ -515,7 +517,7 @@ class ProcessReplacer:
             # Leave the start to the supervisor, or the later siblings would wait forever.
             yield from self._update.ask(path, e.StartAfter(first="", ids=path[-1:]))
             self._update.check_cancelled()
-            if self.abort_deploy and not self._is_undoing():
+            if self.abort_deploy:
                 self.abort_deploy()
         aborted = UpdateAborted
         if supervisor is None or supervisor.is_stopping:
@@ -550,13 +552,15 @@ class ProcessReplacer:
             is_late = word == "waiting" and (
                 self._update.cancelled_by
                 or self._update.reactor.now() > deadline
-                or self._delays_undo(path)
+                or self._undoes_behind_failure(path)
             )
             if word not in ("interrupted", "waiting") or is_late or interruptions > TRIALS_MAX:
                 return answer
             if self._progress.info.phase != "waiting":
                 info_before_wait = self._progress.info
-                deadline = self._update.reactor.now() + TURN_SECONDS_MAX
+                # Each retry of a sibling gets here, and must not put off an undo forever.
+                if deadline == math.inf or not self.abort_deploy:
+                    deadline = self._update.reactor.now() + TURN_SECONDS_MAX
                 self._progress.enter(path, "waiting")
             yield from self._update.sleep(POLL_SECONDS)
             if not self._supervisors.child(path).waits_for_sibling:
@@ -565,14 +569,10 @@ class ProcessReplacer:
                     path, phase, info_before_wait.seconds, waits=phase == "on trial"
                 )
 
-    def _delays_undo(self, path: Path) -> bool:
+    def _undoes_behind_failure(self, path: Path) -> bool:
         """An undo needs no trial, and its wait would keep the operator from going back."""
-        above = self._supervisors.supervisor_at(path[:-1])
-        return bool((self.abort_deploy or self._is_undoing()) and above and above.start_failures())
-
-    def _is_undoing(self) -> bool:
-        deploy = self._progress.info.deploy
-        return deploy is not None and deploy.step == "undoing"
+        deploy, above = self._progress.info.deploy, self._supervisors.supervisor_at(path[:-1])
+        return bool(deploy and deploy.step == "undoing" and above and above.start_failures())
 
     def check_replicas(self, path: Path, answer: Any) -> Steps[Any]:
         """Returns the answer to a start, or a `Failure` if a replica did not start.

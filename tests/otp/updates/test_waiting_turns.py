@@ -1,43 +1,67 @@
-"""Updates in which a child waits for its turn, behind a sibling that no longer starts."""
-
-import itertools
+"""Deploys in which a child waits for its turn, behind an added sibling that no longer starts."""
 
 import pytest
 
 from otp.core import requests
 from otp.core.tree import WireSupervisor
+from otp.spec.replicas import expanded
+from otp.updates.replace import TURN_SECONDS_MAX
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode
 from tests.otp.updates.test_crash_loops import PATIENT, child, release_of
 
+pytestmark = pytest.mark.parametrize("strategy", ["one_for_all", "rest_for_one"])
+EVENTS_MAX = 30_000
 
-@pytest.mark.parametrize("strategy", ["one_for_all", "rest_for_one"])
-@pytest.mark.parametrize("fields", [{"max_restarts": 0}, PATIENT], ids=["strict", "patient"])
-@pytest.mark.parametrize("before", ["a b c", "b c", "c"])
-def test_new_code_that_crashes_and_never_starts_again_is_undone_at_once(strategy, fields, before):
-    def tree(ids):
-        return WireSupervisor("shop", tuple(map(child, ids.split())), strategy=strategy, **fields)
 
-    def is_broken(process):
-        return process.address == "a" and release_of(process) == "v2"
+def held_up_deploy(strategy, **new_fields):
+    def tree(*children):
+        return expanded(WireSupervisor("shop", children, strategy=strategy, **PATIENT))
 
-    crashes = 0
-    for events in itertools.count():
-        node = SimulatedNode(tree(before))
-        node.updates.begin(requests.Deploy("deploy", tree=tree("a b c")))
-        if not node.advance(events) or node.info.deploy.step == "trial":
-            break
-        if (victim := next(filter(is_broken, node.processes), None)) is None:
-            continue
-        crashes += 1
-        node.spawner.is_broken = is_broken
-        node.spawner.exit(victim, CRASH)
+    node = SimulatedNode(tree(child("b"), child("c")))
+    new = tree(child("added"), child("b", **new_fields), child("c"))
+    node.updates.begin(requests.Deploy("deploy", tree=new))
+    while node.info.child != "shop/b":
+        assert node.advance(1)
 
-        info = node.finish()
+    node.spawner.is_broken = lambda process: process.address == "added"
+    node.spawner.exit(next(filter(node.spawner.is_broken, node.processes)), CRASH)
+    assert node.advance(200)
+    return node
 
-        assert node.reactor.now() < 30, events
-        assert (info.state, info.child) == ("failed", "shop/a"), (events, info.problem)
-        assert info.problem.startswith("shop/a "), events
-        node.settle()
-        running = {process.address: release_of(process) for process in node.processes}
-        assert running == dict.fromkeys(before.split(), "v1"), events
-    assert crashes > 5
+
+def releases_at_the_end(node):
+    node.advance(EVENTS_MAX)
+    assert node.info.has_ended
+    node.settle()
+    return {process.address: release_of(process) for process in node.processes}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fields", [{}, {"replicas": 2}], ids=["replaced", "rebuilt"])
+def test_the_deploy_is_undone_at_the_limit(strategy, fields):
+    node = held_up_deploy(strategy, **fields)
+
+    node.advance(EVENTS_MAX)
+
+    assert node.reactor.now() == pytest.approx(TURN_SECONDS_MAX, abs=10)
+    assert (node.info.state, node.info.child) == ("failed", "shop/added")
+    assert node.info.problem.startswith("shop/added exited during the trial")
+    assert releases_at_the_end(node) == {"b": "v1", "c": "v1"}
+
+
+def test_a_cancelled_deploy_leaves_no_new_code_in_a_rebuilt_child(strategy):
+    node = held_up_deploy(strategy, replicas=2)
+
+    node.updates.cancel("deploy")
+
+    assert releases_at_the_end(node) == {"b": "v1", "c": "v1"}
+
+
+def test_the_outcome_names_a_state_that_no_successor_could_take(strategy):
+    node = held_up_deploy(strategy)
+    [replacement] = node.mailroom.replacements
+    replacement.has_state = True
+
+    node.updates.cancel("deploy")
+
+    assert "shop/b lost its state" in node.finish().problem
