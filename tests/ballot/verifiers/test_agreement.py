@@ -84,10 +84,12 @@ def verdict(tmp_path, capsys, monkeypatch):
             return FAILED
 
         fields = json.loads(output.out)
-        expected = INCOMPLETE if fields["unchecked"] else VERIFIED
+        questions = fields.get("questions", [fields])
+        expected = INCOMPLETE if any(each["unchecked"] for each in questions) else VERIFIED
         assert theirs == expected, details
-        assert fields["final"] != ("not final" in said), details
-        assert ("corrected_result" in fields["result"]) == ("Corrected result" in said), details
+        assert all(each["final"] for each in questions) != ("not final" in said), details
+        is_corrected = any("corrected_result" in each["result"] for each in questions)
+        assert is_corrected == ("Corrected result" in said), details
 
         command_line.main(["verify", str(file), *options])
         text = capsys.readouterr().out
