@@ -42,9 +42,7 @@ def path(tmp_path: Path) -> Path:
 
 class TestSqlite(RecordStoreContract):
     @pytest.fixture
-    def open_store(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> OpenStore:
-        # SQLite's lock is not fair, so one writer may wait for all commits of the others.
-        monkeypatch.setattr("otp.copies.records.LOCK_WAIT_S", 60.0)
+    def open_store(self, path: Path) -> OpenStore:
         return lambda: SqliteRecords(path, allow_tmpfs=True)
 
 
