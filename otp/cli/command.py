@@ -25,7 +25,10 @@ from otp.client.control.limits import (
 from otp.core.text import did_you_mean, parse_duration
 
 if TYPE_CHECKING:
+    from otp.client.control.own_node import Access
     from otp.client.control_connection import ControlConnection
+
+    DeclaredAccess = Access | Callable[[argparse.Namespace], Access]
 
 OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
 """Exit codes. USAGE: wrong arguments, or an error in the file. CHANGES: `otp diff` shows some."""
@@ -37,13 +40,15 @@ PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as show
 class Command(msgspec.Struct, frozen=True, kw_only=True):
     """One command: `arguments` add to its parser, `run` returns the exit code, or None for OK.
 
-    `json` describes the output of --json; `examples` is the end of --help.
+    `json` describes the output of --json; `examples` is the end of --help. `access` says what
+    the command does to its node, or finds that out from the arguments: `run_dir` acts on it.
     """
 
     arguments: tuple[Callable[[argparse.ArgumentParser], None], ...]
     run: Callable[[argparse.Namespace], int | None]
     json: str
     examples: str
+    access: DeclaredAccess = "change"
 
 
 class UsageError(Exception):
@@ -138,26 +143,50 @@ def node_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_dir(arguments: argparse.Namespace, *, exited: bool = False) -> str:
-    """The run directory of the chosen node. Raises OtpError."""
+    """The run directory of the command's node. Raises OtpError, also if it must not be changed."""
     from otp.client.finding import find_run_dir, require_not_exited
 
     file = getattr(arguments, "file", None) or ""
+    name = getattr(arguments, "name", None) or getattr(arguments, "name_from_file", None)
+    notes: list[str] = []
+    folder: str = arguments.run_dir or find_run_dir(name, file, notes.append)
 
-    # A command may look for its node several times, and shell completion has no `command`.
-    # For a FILE, `check_project` names the node and its folder.
-    is_silent = "has_sought_node" in arguments or "command" not in arguments
-    if getattr(arguments, "command", "") in ("diff", "reload") and os.path.exists(file):
-        is_silent = True
-    arguments.has_sought_node = True
+    # Shell completion has no `command`. A command may look for its node several times, and finds
+    # another one if its own has stopped meanwhile.
+    if "command" in arguments and getattr(arguments, "checked_run_dir", None) != folder:
+        if arguments.command in ("diff", "reload") and os.path.exists(file):
+            notes = []  # `check_project` names the node and its folder
+        if note := check_access(arguments, folder, _access(arguments)):
+            notes = [note]
+        arguments.checked_run_dir = folder
+        add_notes(arguments, *notes)
 
-    def say(text: str) -> None:
-        if not is_silent:
-            add_notes(arguments, text)
-
-    folder: str = arguments.run_dir or find_run_dir(arguments.name, file, say)
     if not exited:
-        require_not_exited(folder, getattr(arguments, "name", None))
+        require_not_exited(folder, name)
     return folder
+
+
+def _access(arguments: argparse.Namespace) -> Access:
+    declared: DeclaredAccess = getattr(arguments, "access", "change")
+    return declared(arguments) if callable(declared) else declared
+
+
+def is_guessed(arguments: argparse.Namespace) -> bool:
+    """Whether the user has not said which node they mean. A name in the tree file is no choice."""
+    if arguments.run_dir or arguments.name:
+        return False
+    inherited = os.environ.get("OTP_NODE")
+    return not inherited or getattr(arguments, "name_from_file", None) not in (None, inherited)
+
+
+def check_access(arguments: argparse.Namespace, folder: str, access: Access) -> str:
+    """Applies `check_node` to this run directory, unless the user has chosen it. Returns a note."""
+    if not is_guessed(arguments):
+        return ""
+    from otp.client.control.own_node import check_node, project_file
+
+    files = getattr(arguments, "file", None) or "", project_file()
+    return check_node(folder, access, files, release=getattr(arguments, "folder", None) or "")
 
 
 def connection_to(folder: str) -> closing[ControlConnection]:

@@ -192,6 +192,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 EXEC = Command(
     arguments=(_arguments, node_arguments),
     run=_exec,
+    access="read",
     json="has no effect: all output comes from COMMAND",
     examples="""\
 examples:

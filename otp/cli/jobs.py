@@ -90,6 +90,7 @@ def _local_time(at: float | None) -> str:
 JOBS = Command(
     arguments=(_dismiss_argument, node_arguments),
     run=_jobs,
+    access=lambda arguments: "read" if arguments.dismiss is None else "change",
     json="print a JSON array with one object per job: path, result, reason, node, started, "
     "seconds, last_success, next_run, success_within, overdue_since; with --dismiss, one object: "
     "dismissed",

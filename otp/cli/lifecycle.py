@@ -27,14 +27,13 @@ from otp.cli.command import (
     timeout_argument,
     wait_arguments,
 )
-from otp.cli.updates import is_guessed, new_code_argument, node_options, report_cancel
+from otp.cli.updates import new_code_argument, node_options, report_cancel
 from otp.cli.waiting import telling_terminal
 from otp.client.control.lifecycle import (
     Lifecycle,
     problem_with,
     wait_until_stable,
 )
-from otp.client.control.own_releases import require_own_node
 from otp.client.control.selection import Selection
 from otp.client.control.updates import for_node
 from otp.core.requests import (
@@ -100,11 +99,8 @@ def _wait(arguments: argparse.Namespace, targets: Sequence[Selection]) -> None:
 def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iterator[Lifecycle]:
     if problem := problem_with(arguments.paths):
         raise UsageError(problem)
-    may_harm_other = arguments.command != "start" and is_guessed(arguments)
     arguments.run_dir = run_dir(arguments)
     with connection_to(arguments.run_dir) as control, telling_terminal(control.run_dir):
-        if may_harm_other:
-            require_own_node(control)
 
         def show(event: ChildNews) -> None:
             path = event.path
@@ -162,6 +158,7 @@ _JSON = "print one JSON object per started or stopped child: path, state, pid"
 STOP = Command(
     arguments=(_stop_arguments, timeout_argument, node_arguments),
     run=_stop,
+    access="interrupt",
     json=_JSON,
     examples="""\
 examples:
@@ -199,6 +196,7 @@ RESTART = Command(
         new_code_argument,
     ),
     run=_restart,
+    access="interrupt",
     json=_JSON,
     examples="""\
 examples:

@@ -137,6 +137,7 @@ def _events_arguments(parser: argparse.ArgumentParser) -> None:
 EVENTS = Command(
     arguments=(_events_arguments, node_arguments),
     run=_events,
+    access="read",
     json="print one report per line as JSON",
     examples="""\
 examples:
@@ -327,6 +328,7 @@ def _logs_arguments(parser: argparse.ArgumentParser) -> None:
 LOGS = Command(
     arguments=(_logs_arguments, node_arguments),
     run=_logs,
+    access="read",
     json="print one JSON object per line: at, node, path, stream (stdout, stderr, report), line",
     examples="""\
 examples:

@@ -241,6 +241,7 @@ def _last_word(text: str) -> int:
 TREE = Command(
     arguments=(node_arguments,),
     run=_tree,
+    access="read",
     json="print one JSON object: the node, with its `children`",
     examples="""\
 examples:
@@ -250,6 +251,7 @@ examples:
 STATUS = Command(
     arguments=(_ps_arguments, _status_arguments, node_arguments),
     run=_status,
+    access="read",
     json="print one JSON object: ok, down, failed_jobs, updates, durable, warnings; "
     "with --cluster: ok, nodes, singletons, problems, warnings. Both also have notes, if there "
     "are any",
@@ -275,6 +277,7 @@ Python sources and installed packages. Unlike the name in `otp ps`, it ignores t
 PS = Command(
     arguments=(_ps_arguments, node_arguments),
     run=_ps,
+    access="read",
     json="print a JSON array with one object per process",
     examples="""\
 examples:
@@ -284,6 +287,7 @@ examples:
 STACK = Command(
     arguments=(_stack_arguments, node_arguments),
     run=_stack,
+    access="read",
     json="print one JSON object per line, for each process: path, pid, key, stack",
     examples="""\
 examples:

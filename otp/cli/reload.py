@@ -197,6 +197,7 @@ def _scale_arguments(parser: argparse.ArgumentParser) -> None:
 DIFF = Command(
     arguments=(project_arguments, node_arguments),
     run=_diff,
+    access="read",
     json="print one JSON object: changes, unchanged, notes",
     examples="""\
 examples:

@@ -6,9 +6,9 @@ import argparse
 import os
 from contextlib import suppress
 
-from otp.cli.command import run_dir
+from otp.cli.command import is_guessed, run_dir
 from otp.cli.run import AnyVariable, enter_project, node_name, tree_of
-from otp.client import project
+from otp.client import literal_tree, project
 from otp.client.control.reload import check_project
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError, SpecError
@@ -17,10 +17,11 @@ from otp.core.tree import WireSupervisor
 
 
 def connect(arguments: argparse.Namespace) -> ControlConnection:
-    """Connects to the node in the arguments, or else in the file, or else as all commands do."""
+    """Connects to the node in the arguments, or else the file's, or else as all commands do."""
     is_project = enter_project(arguments)
+    arguments.name_from_file = None
     if arguments.name is None and arguments.run_dir is None:
-        arguments.name = _choose_name(arguments, is_project=is_project)
+        arguments.name_from_file = _choose_name(arguments, is_project=is_project)
     return ControlConnection.of(run_dir(arguments))
 
 
@@ -33,7 +34,7 @@ def _choose_name(arguments: argparse.Namespace, *, is_project: bool) -> str | No
     if is_project and (own := project.node_of(arguments.file)):
         return own.name
     if _name_in_file(arguments, placeholder="3") in (name, None):  # `copies` cannot be 2
-        return name
+        return _renamed(arguments.file, name) or name
     # The name depends on a variable that only the node has.
     if os.environ.get("OTP_NODE"):
         return None
@@ -41,6 +42,20 @@ def _choose_name(arguments: argparse.Namespace, *, is_project: bool) -> str | No
         return own.name
     text = f"the node's name in {arguments.file} uses a variable that is not set"
     raise OtpError(f"{text}: set it, or use --name")
+
+
+def _renamed(file: str, name: str) -> str | None:
+    """Returns the name of the only node that runs this file, whose own `node.name` is `name`."""
+    if name == os.environ.get("OTP_NODE"):
+        return None
+    # With several trees, or a variable in the name, one file describes several nodes. The one
+    # that is running need not be the one that is meant.
+    if [tree.name for tree in literal_tree.read(file)] != [name]:
+        return None
+    with suppress(OtpError):  # several nodes run this file, so its name decides
+        if own := project.node_of(file):
+            return own.name
+    return None
 
 
 def _name_in_file(arguments: argparse.Namespace, *, placeholder: str) -> str | None:
@@ -56,7 +71,7 @@ def check_folder(
     arguments: argparse.Namespace, node: str, declared: Declared, new: WireSupervisor
 ) -> list[str]:
     """Applies `check_project` to FILE, unless a name has chosen the node."""
-    if arguments.name or arguments.run_dir or os.environ.get("OTP_NODE"):
+    if arguments.name_from_file or not is_guessed(arguments):
         return []
     remedy = f"add --name {node}" if arguments.command == "reload" else ""
     return check_project(arguments.file, node, declared, new, remedy)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import math
-import os
 import sys
 import time
 from typing import TYPE_CHECKING, Any
@@ -51,11 +50,6 @@ if TYPE_CHECKING:
 def report_cancel() -> None:
     """Tells the user what Ctrl-C has done to an update."""
     print("the update will stop after the current process", file=sys.stderr)
-
-
-def is_guessed(arguments: argparse.Namespace) -> bool:
-    """Whether the user has not said which node they mean."""
-    return not (node_options(arguments) or os.environ.get("OTP_NODE"))
 
 
 def node_options(arguments: argparse.Namespace) -> list[str]:
@@ -151,6 +145,7 @@ _JSON = (
 WAIT = Command(
     arguments=(_paths_argument, open_timeout_argument, node_arguments),
     run=_wait,
+    access="read",
     json=_JSON,
     examples="""\
 examples:

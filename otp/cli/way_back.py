@@ -7,7 +7,6 @@ import os
 from contextlib import suppress
 
 from otp.cli.command import OK, UsageError, add_notes, print_answer
-from otp.cli.updates import is_guessed
 from otp.client import literal_tree, project
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
@@ -44,7 +43,6 @@ def list_folders(arguments: argparse.Namespace, source: str | ControlConnection)
     It reads the node's file rather than asking for the list, which older nodes could not send.
     """
     from otp.client.control.node_code import node_environ
-    from otp.client.control.own_releases import require_own_node
     from otp.client.control.running_code import releases_of
     from otp.client.offline_rollback import history_of, read_history
     from otp.supervisor.releases.file import ReleaseFile
@@ -53,8 +51,6 @@ def list_folders(arguments: argparse.Namespace, source: str | ControlConnection)
     if isinstance(source, str):
         history = history_of(source)
     else:
-        if is_guessed(arguments):
-            require_own_node(source)
         releases = releases_of(source, compare=False)
         if not releases.link:
             raise OtpError(releases.problem or "only a node with a release link remembers folders")

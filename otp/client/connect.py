@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from otp.client.control.own_node import Access, check_node, project_file
 from otp.client.control_connection import ControlConnection
 from otp.client.finding import Successor, find_run_dir, own_run_dir, require_not_exited
 from otp.client.node import Node
@@ -19,7 +20,9 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
             node.scale("worker", 8)
 
     Without arguments, a process that otp has started gets its own node. Any other program gets the
-    node that an `otp` command would choose. Raises OtpError if that node is not running.
+    node that an `otp` command would choose. Raises OtpError if that node is not running. If it is
+    another copy of this project, such as production for staging, methods that change it raise
+    OtpError.
 
     After a restart of the node, the next request reconnects, also through a handle. A request that
     may have run is not repeated.
@@ -35,11 +38,16 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
     is_guessed = not (name or run_dir or os.environ.get("OTP_NODE"))
     node = ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
     node._is_named = bool(name or run_dir)
+    if is_guessed and folder != own_run_dir(None):
+        node._project = project_file()
     return node
 
 
 class ConnectedNode(Node):
     """A handle that stays usable when its node restarts. It reconnects before a request."""
+
+    _project = ""  # the tree file at the time of a guess; the program may change its folder later
+    _changeable = ""  # the run directory that has passed the check for this project
 
     def __init__(self, run_dir: str, successor: Successor, is_guessed: bool) -> None:
         self._is_guessed = is_guessed
@@ -50,7 +58,7 @@ class ConnectedNode(Node):
     def __reduce__(self) -> tuple[Any, ...]:
         # An earlier version, which may load this, takes no further argument.
         arguments = self._last_run_dir, self._successor, self._is_guessed
-        return ConnectedNode, arguments, {"_is_named": self._is_named}
+        return ConnectedNode, arguments, {"_is_named": self._is_named, "_project": self._project}
 
     @property
     def run_dir(self) -> str:
@@ -61,6 +69,21 @@ class ConnectedNode(Node):
     @run_dir.setter
     def run_dir(self, folder: str) -> None:
         self._last_run_dir = folder
+
+    def _check_access(
+        self, control: ControlConnection, access: Access, file: str = "", release: str = ""
+    ) -> None:
+        if not self._is_guessed or access == "read":
+            return
+        folder = control.run_dir
+        if access == "interrupt":  # these also depend on the folder in which the program is now
+            check_node(folder, access, [project_file()])
+
+        if file or release:
+            check_node(folder, "change", [file, self._project], release)
+        elif folder != self._changeable:  # only once, since a program may start many children
+            check_node(folder, "change", [self._project])
+            self._changeable = folder
 
     def _must_replace(self, control: ControlConnection) -> bool:
         return control.was_interrupted or control.is_lost

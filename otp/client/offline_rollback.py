@@ -40,10 +40,11 @@ class WentBack(msgspec.Struct, frozen=True):
     notes: list[str]
 
 
-def links_near(folder: str) -> list[str]:
+def links_near(folder: str, *, has_tree: bool = False) -> list[str]:
     """Returns the release links of the project that contains this folder, without its tree.
 
     These are the nearest links that have a state file, or else the nearest one named `current`.
+    `has_tree`: the tree file is in this very folder, whatever its name.
     """
     known = places()
     here = Path(os.path.realpath(folder))
@@ -55,7 +56,7 @@ def links_near(folder: str) -> list[str]:
         saved = [link for link in links if any(_has_file(link, place) for place in known)]
         if found := saved or [link for link in links if os.path.basename(link) == "current"]:
             return found
-        if root is None and os.path.lexists(above / project.FILE):
+        if root is None and (has_tree or os.path.lexists(above / project.FILE)):
             root = above
     return []
 

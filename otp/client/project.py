@@ -149,8 +149,13 @@ def choose_unnamed(file: str = "", say: Callable[[str], object] = lambda text: N
     if verdict == Verdict.REFUSE:
         return _instead_of(node, mark, project)
     if verdict == Verdict.USE_AND_SAY:
-        say(f"using node {node.name}, which was started from {mark.file}, outside this project")
+        say(outside_note(node.name, mark.file))
     return node
+
+
+def outside_note(node: str, source: str) -> str:
+    """Returns the note for a command that uses a node which may not be this project's."""
+    return f"using node {node}, which was started from {source}, outside this project"
 
 
 def _instead_of(other: FoundNode, mark: Marker, project: str) -> FoundNode:

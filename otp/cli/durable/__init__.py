@@ -35,10 +35,16 @@ _ACTIONS = {
     "restore": "files:restore",
 }
 """The function in this package for each option."""
+_ONLY_READ = ("", "keys", "timers", "overdue", "failed", "check", "export", "backup")
+
+
+def _option(arguments: argparse.Namespace) -> str:
+    """Returns the chosen action, or an empty text for the list of shards."""
+    return next((name for name in _ACTIONS if getattr(arguments, name) not in (None, False)), "")
 
 
 def _durable(arguments: argparse.Namespace) -> Any:
-    option = next((name for name in _ACTIONS if getattr(arguments, name) not in (None, False)), "")
+    option = _option(arguments)
     if arguments.hold and option != "source":
         raise UsageError("--hold only works with --import")
     if arguments.output is not None and option != "export":
@@ -107,6 +113,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 DURABLE = Command(
     arguments=(_arguments, node_arguments),
     run=_durable,
+    access=lambda arguments: "read" if _option(arguments) in _ONLY_READ else "change",
     json=(
         "print JSON: an array of children, or the result of the action; with --keys, "
         "one string per line"

@@ -8,7 +8,15 @@ import time
 
 import msgspec
 
-from otp.cli.command import Command, node_arguments, print_answer, print_lines, run_dir, tree_lines
+from otp.cli.command import (
+    Command,
+    check_access,
+    node_arguments,
+    print_answer,
+    print_lines,
+    run_dir,
+    tree_lines,
+)
 from otp.core import marker
 from otp.core.errors import OtpError
 
@@ -28,7 +36,9 @@ def _top(arguments: argparse.Namespace) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty() and not (arguments.json or arguments.once):
         from otp.cli.top.screen import Top
 
-        Top(folder, tree_lines()).run()
+        Top(folder, tree_lines(), lambda: check_access(arguments, folder, "change")).run(
+            *arguments.notes
+        )
         return
     snapshot = usage.snapshot(folder)
     rows = [
@@ -63,6 +73,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 TOP = Command(
     arguments=(_arguments, node_arguments),
     run=_top,
+    access="read",
     json="print one JSON object: processes (as in `otp ps`, plus cpu, memory), updates, "
     "warnings, calls",
     examples="""\

@@ -10,7 +10,7 @@ import queue
 import signal
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, NoReturn
 
@@ -18,6 +18,7 @@ from otp.cli.command import connection_to
 from otp.cli.top import layout
 from otp.cli.top.layout import Action, State, press
 from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.own_node import WrongNode
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.usage import ANSWER_SECONDS_MAX, Sampler, last_lines, sample
 from otp.core.errors import Disconnected, NotRunning, OtpError
@@ -57,16 +58,23 @@ REDRAW = "\x0c"
 
 
 class Top:
-    """Runs the interactive view: draws the screen and handles key presses."""
+    """Runs the interactive view: draws the screen and handles key presses.
 
-    def __init__(self, run_dir: str, tree_lines: Sequence[str]) -> None:
+    `check_change` raises WrongNode if keys must not change this node.
+    """
+
+    def __init__(
+        self, run_dir: str, tree_lines: Sequence[str], check_change: Callable[[], object]
+    ) -> None:
         self._run_dir = run_dir
+        self._check_change = check_change
         self._updates: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._state = State(tuple(tree_lines))
         self._log_read_at = 0.0
 
-    def run(self) -> None:
+    def run(self, *notes: str) -> None:
         """Shows the screen until `q`. Raises OtpError if the terminal does not support it."""
+        self._state.message = "; ".join(notes)  # the screen hides stderr
         for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, _exit)
         curses.set_escdelay(25)
@@ -133,6 +141,7 @@ class Top:
     def _carry_out(self, action: Action) -> None:
         """Carries out an action, and shows a message about its result."""
         try:
+            self._check_change()
             with connection_to(self._run_dir) as control:
                 lifecycle = Lifecycle(control, ACTION_SECONDS_MAX)
                 target = lifecycle.find(action.path)
@@ -143,6 +152,8 @@ class Top:
                 else:
                     result = lifecycle.change(action.name, target)
                     message = f"{action.name} {action.path}: {result}"
+        except WrongNode:  # its own text would not fit on the line
+            message = "refused: this is another copy of this project; use --name if you mean it"
         except (OtpError, EOFError, OSError) as error:
             message = str(error) or NODE_EXITED
         except Exception as error:  # otherwise the screen would show it as running for ever

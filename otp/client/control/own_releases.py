@@ -1,9 +1,8 @@
-"""Keeps a command from changing the node of another project, which its release link gives away."""
+"""Finds the release links of a project, and keeps its releases from another project's node."""
 
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -11,10 +10,9 @@ from msgspec.structs import replace
 from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
-from otp.client.finding import own_run_dir
 from otp.client.origin import Origin
 from otp.core import marker
-from otp.core.errors import OtpError, Undecodable
+from otp.core.errors import OtpError
 from otp.core.release import is_within
 from otp.core.requests import Declared, GetDeclared
 
@@ -22,7 +20,7 @@ if TYPE_CHECKING:
     from otp.client.literal_tree import LiteralTree
 
 USUAL_LINK = "current"
-_ADVICE = "nothing was changed. Start this project's node, or use --name if you mean the other one"
+ADVICE = "nothing was changed. Start this project's node, or use --name if you mean the other one"
 
 
 def require_own_link(
@@ -40,7 +38,7 @@ def require_own_link(
         owners = [tree for tree in trees if is_release_of(folder, tree.release)]
     is_outside = not file
     if is_outside and is_guessed and (file := project.find(start=folder)):
-        trees = owners = _deployed_trees(file)
+        trees = owners = deployed_trees(file)
     if not owners:
         return []
 
@@ -54,58 +52,32 @@ def require_own_link(
     if project.is_same(mark.file, file):
         return []  # its own node, whose `release` has changed since the start
 
-    # Whoever names the node may promote a release from staging, or keep one folder for two links.
-    if is_outside or not is_guessed:
-        is_other_tree = all(tree.id not in ("", declared.tree.id) for tree in owners)
-        if not (mark.file or is_outside) or not is_other_tree:
-            return []
-        if is_release_of(folder, origin.release):
-            return []
-
     mismatch = (
         f"{folder} is a release of {owners[0].release}, but node {mark.name} runs from "
         f"{origin.release}"
     )
+    note = f"note: {mismatch}; keep that folder for as long as this node uses it"
+
+    # Whoever names the node may promote a release from staging, or keep one folder for two links.
+    if is_outside or not is_guessed:
+        if not (mark.file or is_outside) or is_release_of(folder, origin.release):
+            return []
+        if any(tree.id in ("", declared.tree.id) for tree in owners):
+            return [note] if is_guessed else []
+
     if is_named:
-        return [f"note: {mismatch}; keep that folder for as long as this node uses it"]
-    raise OtpError(f"{mismatch}; {_ADVICE}")
+        return [note]
+    raise OtpError(f"{mismatch}; {ADVICE}")
 
 
-def require_own_node(control: ControlConnection) -> None:
-    """Raises OtpError if this project has a release link, and the node has another.
-
-    Only for a node that was guessed. Staging and production may have the very same tree file, so
-    only their links tell them apart. A checkout has no link, and may reach the deployed node.
-    """
-    file = project.find() or project.find(start=USUAL_LINK)  # the tree may be part of a release
-    mark = marker.read(control.run_dir)
-    if not file or mark is None or project.is_same(mark.file, file):
-        return
-    if own_run_dir(None) == control.run_dir:
-        return  # a worker has no OTP_NODE, but means its own node
-    links = [tree.release for tree in _deployed_trees(file)]
-    origin = None
-    if links:
-        with suppress(Undecodable):  # a node of the first versions must still stop
-            origin = Origin.of(control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).fixed)
-    if origin is None or not os.path.islink(origin.release):
-        return
-
-    if not any(project.is_same(origin.release, link) for link in links):
-        raise OtpError(
-            f"this project has the link {links[0]}, but node {mark.name} runs from "
-            f"{origin.release}; {_ADVICE}"
-        )
-
-
-def _deployed_trees(file: str) -> list[LiteralTree]:
+def deployed_trees(file: str) -> list[LiteralTree]:
     """Returns a project's trees whose links exist. The file may be broken, or part of a release."""
     from otp.client.offline_rollback import links_near
 
     trees = _read(file)
     if linked := [tree for tree in trees if os.path.islink(tree.release)]:
         return linked
-    links = links_near(os.path.dirname(file))
+    links = links_near(os.path.dirname(file), has_tree=True)
     return [replace(tree, release=link) for tree in trees for link in links]
 
 

@@ -190,7 +190,9 @@ def test_outside_any_project_the_release_tells_which_one_is_meant(project, monke
     assert deploy("shop/releases/2") == 0
 
     wiki.tree(WEB)  # the same root, as in staging
+    capsys.readouterr()
     assert deploy("other/releases/2") == 0
+    assert f"is a release of {wiki.folder}/current" in capsys.readouterr().err
 
     wiki.tree(WEB, id="wiki", node={"release": "."})
     shutil.move(wiki.folder / "supervisors.yaml", wiki.folder / "releases/2")

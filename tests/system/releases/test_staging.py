@@ -1,0 +1,318 @@
+"""Two copies of one project, with the same tree file and a release link each."""
+
+import argparse
+import asyncio
+import inspect
+import json
+import os
+import pickle
+import shutil
+import sys
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import psutil
+import pytest
+
+import otp
+import otp.aio
+from otp.cli.main import main, parser
+from otp.client.control import own_node
+from otp.testing import eventually
+from tests.otp.cli.top.test_command import Terminal
+from tests.support.errors import raises
+from tests.system.releases.projects import Project
+
+WEB = {"id": "web", "command": ["sleep", "999"], "cwd": "current"}
+REFUSAL = "but node shop runs from"
+NOTE = "using node shop, which was started from"
+HARMLESS_CHANGE = ["signal", "web", "CONT"]
+
+pytestmark = pytest.mark.xdist_group("staging")
+
+
+@pytest.fixture(scope="module")
+def production(tmp_path_factory):
+    with tempfile.TemporaryDirectory() as runs:
+        project = Project(tmp_path_factory.mktemp("production"), runs)
+        project.release(1)
+        project.run(WEB, options=("supervisors.yaml",))  # with FILE, as a service is
+        yield project
+        project.stop()
+
+
+@pytest.fixture
+def staging(production, tmp_path, monkeypatch):
+    """The test works in this copy, whose node is down. Production's processes must survive it."""
+    project = Project(tmp_path / "staging", production.env["OTP_RUNS_DIR"])
+    project.release(1)
+    project.tree(WEB)
+    monkeypatch.setenv("OTP_RUNS_DIR", project.env["OTP_RUNS_DIR"])
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.chdir(project.folder)
+
+    before = pids(production)
+    yield project
+    project.stop()
+    assert pids(production) == before
+
+
+def pids(project):
+    return {row.path: row.pid for row in project.node.processes() if row.path.startswith("shop/")}
+
+
+def is_refused(capsys, *words):
+    code = main([*map(str, words)])
+    error = capsys.readouterr().err
+    assert (code == 1) == (REFUSAL in error), error
+    return code == 1
+
+
+# ---------------------------------------------------------------- commands
+
+MAY_READ = {
+    *("status", "tree", "logs", "ps", "jobs", "top", "events", "diff", "stack", "wait", "durable"),
+    *("--keys", "--timers", "--overdue", "--failed", "--check", "--backup"),
+}
+"""Any other command that looks for a node must be refused, also one that is added later."""
+
+
+def required_words(command):
+    """Makes up the arguments without which the parser would not let a command run."""
+    words = []
+    for action in command._actions:
+        if action.required and action.nargs != "*":
+            special = {
+                "file": "supervisors.yaml",
+                "signal": "KILL",
+                "count": "2",
+                "to": "./web.sock",
+            }
+            value = next(iter(action.choices or ()), special.get(action.dest, "web"))
+            words += [*action.option_strings[:1], value]
+    return words
+
+
+def uses_of(name, command):
+    """Yields a label and the words for a command, and for each of its actions."""
+    yield name, [name, *required_words(command)]
+    if name == "jobs":
+        yield "--dismiss", [name, "--dismiss", "web"]
+    if name == "durable":
+        for action in command._mutually_exclusive_groups[0]._group_actions:
+            [option] = action.option_strings
+            path = [] if option in ("--backup", "--restore", "--export") else ["web"]
+            yield option, [name, *path, option, *([] if action.nargs == 0 else ["shop:Plain"])]
+
+
+@pytest.mark.long
+def test_no_command_changes_production(staging):
+    [commands] = [one for one in parser()._actions if isinstance(one, argparse._SubParsersAction)]
+    extra = {"exec": ["--", "true"], "install-service": ["--print"], "bench": ["--kills", "1"]}
+    refused = set()
+
+    for name, command in commands.choices.items():
+        for label, words in uses_of(name, command):
+            done = staging.otp(*words, *extra.get(name, ()))
+            seen = f"{words}: {done.stderr}"
+
+            if label in MAY_READ:
+                assert (done.stderr.count(NOTE), REFUSAL in done.stderr) == (1, False), seen
+            elif label in ("exec", "--export") or "--run-dir" not in command._option_string_actions:
+                assert NOTE not in done.stderr, seen
+                assert REFUSAL not in done.stderr, seen
+                command.parse_args([*words[1:], *extra.get(name, ())])  # so it has really run
+            else:
+                assert (done.returncode, REFUSAL in done.stderr) == (1, True), seen
+                refused.add(label)
+
+    assert refused > {"reload", "deploy", "call", "--erase", "--dismiss"}
+
+
+def test_only_a_choice_of_the_user_reaches_production(staging, production, monkeypatch, capsys):
+    own_file = production.folder / "supervisors.yaml"
+    assert is_refused(capsys, *HARMLESS_CHANGE)
+    assert is_refused(capsys, "reload", "supervisors.yaml")
+
+    assert not is_refused(capsys, *HARMLESS_CHANGE, "--name", "shop")
+    assert not is_refused(capsys, *HARMLESS_CHANGE, "--run-dir", production.run_dir)
+    assert not is_refused(capsys, "reload", own_file)
+
+    monkeypatch.setenv("OTP_NODE", "shop")
+    assert not is_refused(capsys, *HARMLESS_CHANGE)
+    monkeypatch.setenv("OTP_NODE", "staging")  # the name in the file leads elsewhere
+    assert is_refused(capsys, "reload")
+
+    monkeypatch.delenv("OTP_NODE")
+    monkeypatch.setenv("OTP_NODE_DIR", production.run_dir)  # as in a worker
+    assert not is_refused(capsys, *HARMLESS_CHANGE)
+
+
+@pytest.mark.long
+def test_the_node_that_runs_the_file_comes_first(staging, production, monkeypatch):
+    staging.run(options=("--name", "staging"))
+    file = str(staging.folder / "supervisors.yaml")
+
+    for number, folder in enumerate((staging.folder, staging.folder.parent, production.folder)):
+        monkeypatch.chdir(folder)
+        staging.tree(WEB, WEB | {"id": f"new{number}"})
+        assert main(["reload", file]) == 0
+        assert f"shop/new{number}" in pids(staging)
+        assert main(["diff", file]) == 0
+
+    monkeypatch.setenv("OTP_NODE", "staging")
+    assert main(["diff", file]) == 0
+    monkeypatch.setenv("OTP_NODE", "shop")
+    assert main(["diff", file]) == 3
+
+
+@pytest.mark.long
+def test_a_file_that_describes_several_nodes_still_chooses_by_name(staging, monkeypatch, capsys):
+    staging.env["COLOUR"] = "blue"
+    staging.run(WEB, node={"name": "${COLOUR}"})
+
+    monkeypatch.setenv("COLOUR", "green")
+    assert main(["reload", "supervisors.yaml"]) == 1
+    assert "no node 'green' is running" in capsys.readouterr().err
+
+
+def test_either_the_file_or_the_folder_gives_staging_away(staging, production, monkeypatch, capsys):
+    outside = staging.folder.parent
+    shutil.copy("supervisors.yaml", "next.yaml")
+    shutil.copy("supervisors.yaml", outside / "loose.yaml")
+    assert is_refused(capsys, "reload", outside / "loose.yaml")
+    assert is_refused(capsys, "deploy", outside)
+
+    for folder in (outside, production.folder):
+        monkeypatch.chdir(folder)
+        assert is_refused(capsys, "reload", staging.folder / "supervisors.yaml")
+        assert is_refused(capsys, "reload", staging.folder / "next.yaml")
+
+
+def test_a_broken_file_or_one_in_the_release_is_still_staging(staging, capsys):
+    os.rename("supervisors.yaml", "current/supervisors.yaml")
+    assert is_refused(capsys, *HARMLESS_CHANGE)
+    assert is_refused(capsys, "deploy", "releases/1")
+
+    Path("supervisors.yaml").write_text("id: [")
+    assert is_refused(capsys, *HARMLESS_CHANGE)
+
+
+def test_a_checkout_reaches_the_deployed_node(staging, production, capsys):
+    os.unlink("current")
+    assert main(HARMLESS_CHANGE) == 0
+    assert capsys.readouterr().err == ""
+
+    # A link further up belongs to something else.
+    (staging.folder.parent / "current").symlink_to("notes")
+    os.rename("supervisors.yaml", "app.yaml")
+    assert own_node.check_node(production.run_dir, "change", ["app.yaml"]) == ""
+
+
+@pytest.mark.parametrize("root", ["blog", "${ROOT}"])
+def test_another_project_is_no_copy(staging, production, root):
+    staging.tree(WEB, id=root)
+    for access in ("read", "change"):
+        assert own_node.check_node(production.run_dir, access, ["supervisors.yaml"]) == ""
+    with raises(otp.OtpError, REFUSAL):
+        own_node.check_node(production.run_dir, "interrupt", ["supervisors.yaml"])
+
+
+def test_copies_may_take_their_root_from_a_variable(staging, production, capsys):
+    staging.tree(WEB, id="${ROOT:-shop}")
+    production.tree(WEB, id="${ROOT:-shop}")
+    try:
+        assert is_refused(capsys, *HARMLESS_CHANGE)
+    finally:
+        production.tree(WEB)
+
+
+def test_json_has_the_note_or_the_refusal(staging, capsys):
+    for command in ("status", "diff", "tree"):
+        main([command, "--json"])
+        assert sum(NOTE in note for note in json.loads(capsys.readouterr().out)["notes"]) == 1
+    for command in ("deploy", "rollback"):
+        assert main([command, "--json"]) == 1
+        assert REFUSAL in json.loads(capsys.readouterr().out)["problem"]
+
+
+def test_a_frozen_node_may_be_read_but_not_changed(staging, production, monkeypatch, capsys):
+    monkeypatch.setattr(own_node, "NOTE_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(own_node, "ANSWER_SECONDS_MAX", 0.01)
+    monkeypatch.setattr("otp.client.only_node.ROOT_SECONDS_MAX", 0.01)
+    node = psutil.Process(production.node.processes()[0].pid)
+    node.suspend()
+    try:
+        eventually(lambda: node.status() == psutil.STATUS_STOPPED)
+        assert own_node.check_node(production.run_dir, "read", ["supervisors.yaml"]) == ""
+        assert main(["deploy", "--json"]) == 1
+    finally:
+        node.resume()
+    assert "no reply" in json.loads(capsys.readouterr().out)["problem"]
+
+
+@pytest.mark.long
+def test_top_shows_production_but_its_keys_change_nothing(staging):
+    with closing(Terminal("top")) as terminal:
+        terminal.shows("web")
+        terminal.type("Gr")
+        terminal.shows("another copy of this project")
+
+
+# ---------------------------------------------------------------- programs
+
+CHANGES = {
+    "deploy": (),
+    "rollback": (),
+    "reload": (),
+    "restart": ("web",),
+    "scale": ("web", 2),
+    "kill": ("web",),
+    "start_child": ("/", otp.ChildSpec("more", command=["sleep", "999"])),
+    "start_dynamic": ("/", "more"),
+    "terminate_child": ("/", "web"),
+    "restart_child": ("/", "web"),
+    "delete_child": ("/", "web"),
+    "stop": (),
+}
+NEVER_REFUSED = {
+    *("call", "cast", "send", "ref", "lane", "keys", "states", "get_state", "whereis", "nodes"),
+    *("status", "cluster_status", "processes", "which_children", "count_children"),
+    *("get_childspec", "expect", "expect_each", "expect_none", "close", "after_fork"),
+}
+
+
+def test_no_method_changes_production(staging, monkeypatch):
+    methods = {name for name, value in vars(otp.Node).items() if inspect.isfunction(value)}
+    assert {name for name in methods if name[0] != "_"} == {*CHANGES, *NEVER_REFUSED}
+
+    with otp.connect() as first, pickle.loads(pickle.dumps(first)) as node:
+        monkeypatch.chdir("/")  # as a daemon does
+        for name, arguments in CHANGES.items():
+            with raises(otp.OtpError, REFUSAL):
+                getattr(node, name)(*arguments)
+
+        assert node.status().ok
+        with pytest.raises(otp.NoProcess):  # the node's own answer
+            node.call("nobody", "hello")
+
+    with otp.connect() as node, raises(otp.OtpError, REFUSAL):
+        node.reload(staging.folder / "supervisors.yaml")
+
+
+def test_asyncio_follows_the_rule(staging, production):
+    async def signal_web(name):
+        async with otp.aio.connect(name) as node:
+            return await node.kill("web", signal=0)
+
+    assert asyncio.run(signal_web("shop")) == pids(production)["shop/web"]
+    with raises(otp.OtpError, REFUSAL):
+        asyncio.run(signal_web(None))
+
+
+def test_a_program_keeps_its_own_node_in_another_folder(staging, production, monkeypatch):
+    monkeypatch.chdir(production.folder)
+    with otp.connect() as node:
+        monkeypatch.chdir(staging.folder)
+        assert node.kill("web", signal=0) == pids(production)["shop/web"]
