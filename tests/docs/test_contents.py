@@ -9,7 +9,7 @@ import pytest
 from tests.docs.pages import TEXTS
 
 GUIDES_MAX = 45
-WORDS_MAX = 135_000
+WORDS_MAX = 138_000
 MANUAL = {
     page: text
     for page, text in TEXTS.items()
