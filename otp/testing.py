@@ -46,7 +46,7 @@ import tempfile
 import threading
 import time
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, TypeAlias, TypeVar
 
@@ -66,6 +66,7 @@ from otp.core.system.requirements import check_can_start
 from otp.core.text import split_host_port
 from otp.durable import testing
 from otp.spec.tree import Supervisor
+from otp.supervisor.state_file import TEST_STATE_VARIABLE, state_folder
 from otp.zygote import faults
 
 try:
@@ -393,12 +394,25 @@ def otp_disk_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempP
     return Path(tempfile.mkdtemp(dir=request.getfixturevalue("_otp_disk_root")))
 
 
+_USERS_ENVIRON = dict(os.environ)
+"""The environment from before any test has changed it."""
+
+
+def _moves_state_folder(environ: Mapping[str, str]) -> bool:
+    """Whether a test has chosen a state folder, perhaps to prepare or inspect its files."""
+    unchanged = {name: value for name, value in _USERS_ENVIRON.items() if name in environ}
+    return state_folder(environ) != state_folder(unchanged)
+
+
 @_fixture
 def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
     """Starts trees like `otp.start`; stops all nodes after the test, in reverse order.
 
     Reports go to stderr, so pytest shows them if the test fails. A node that does not stop in time
     is killed, which gives a warning. Durable children may use `tmp_path`, even if it is in RAM.
+
+    The nodes of a test share a temporary state folder, unless the test sets a variable that moves
+    it. So `otp stop --keep` affects neither other tests nor your real nodes.
     """
     nodes: list[BreakableNode] = []
     variables = {faults.VARIABLE: "1"}
@@ -407,9 +421,16 @@ def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
         temporary = request.getfixturevalue("tmp_path_factory").getbasetemp()
         if not is_on_disk(temporary):
             variables[TEST_FOLDER_VARIABLE] = os.path.realpath(temporary)
+    own_state = {}
+    with contextlib.suppress(OSError):
+        state = tempfile.TemporaryDirectory(prefix="otp-state-", ignore_cleanup_errors=True)
+        request.addfinalizer(state.cleanup)
+        own_state[TEST_STATE_VARIABLE] = state.name
 
     def start(tree: Supervisor, *, log: str = "text", **options: Any) -> BreakableNode:
         environ = {**options.pop("environ", os.environ), **variables}
+        if not _moves_state_folder(environ):
+            environ |= own_state
         nodes.append(launch(BreakableNode, tree, log=log, environ=environ, **options))
         return nodes[-1]
 

@@ -150,6 +150,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "OTP_MISTAKES_FILE": "lets a contained exception fail the tests",
     "OTP_TEST_LONG_PATH": "turns off the short path of calls, so that tests run both ways",
     "OTP_TEST_FOLDER": "lets the nodes of `otp_start` use a `tmp_path` in RAM",
+    "OTP_TEST_STATE": "gives the nodes of `otp_start` a state folder for each test",
     "PYTEST_CURRENT_TEST": "makes the refusal of a folder in RAM name the fixture to use",
     "OTP_FORKED_PACKAGE OTP_USER_PYTHONPATH OTP_ZYGOTE_EXCLUDED OTP_ZYGOTE_PROC": "for the zygote",
     "JE_ARROW_MALLOC_CONF": "keeps pyarrow from starting a thread while the zygote imports it",

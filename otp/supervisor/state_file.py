@@ -31,6 +31,8 @@ UNNAMED = "local"
 LOCK_SECONDS_MAX = 10.0
 """How long a write waits for another node, which may be frozen. It then goes on without a lock."""
 LOCK_PAUSE_SECONDS = 0.01
+TEST_STATE_VARIABLE = "OTP_TEST_STATE"
+"""The state folder of `otp_start`. OTP_RUNS_DIR would also hide other nodes from its children."""
 
 
 class _OfFolder(msgspec.Struct):
@@ -42,6 +44,8 @@ class _OfFolder(msgspec.Struct):
 
 def state_folder(environ: Mapping[str, str]) -> str:
     """Returns the folder of the state files, for a node with these variables."""
+    if of_test := environ.get(TEST_STATE_VARIABLE):
+        return of_test
     home = environ.get("HOME") or os.path.expanduser("~")
     states = environ.get("XDG_STATE_HOME") or os.path.join(home, ".local/state")
     of_systemd = environ.get("STATE_DIRECTORY", "").partition(":")[0]

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import socket
+import tempfile
 from collections.abc import Iterator
 from importlib.metadata import entry_points
 from itertools import count
@@ -273,3 +274,33 @@ def test_nodes_reconnect_after_a_partition(
     there.heal()
     back.heal()
     eventually(lambda: a.call("one@b", Get()) == 1, ignoring=(otp.OtpError,))
+
+
+KEEPS_STOPPED = """
+from otp.core.requests import KeepStopped
+
+def is_kept(node):
+    return any(row.kept for row in node.processes())
+
+@pytest.mark.parametrize("run", [1, 2])
+def test_keep(otp_start, run):
+    with otp_start(tree) as node:
+        assert not is_kept(node)
+        node.control.ask(KeepStopped("counter"))
+    assert is_kept(otp_start(tree))
+
+def test_own_folder(otp_start, tmp_path):
+    node = otp_start(tree, environ=os.environ | {"OTP_RUNS_DIR": str(tmp_path)})
+    node.control.ask(KeepStopped("counter"))
+    assert [*tmp_path.glob("stopped-*")]
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("variable", ["OTP_RUNS_DIR", "XDG_STATE_HOME"])
+def test_each_test_has_its_own_state_folder(pytester, project, monkeypatch, variable):
+    with tempfile.TemporaryDirectory() as real:  # short enough for sockets
+        monkeypatch.delenv("OTP_RUNS_DIR", raising=False)
+        monkeypatch.setenv(variable, real)
+        _run(pytester, KEEPS_STOPPED).assert_outcomes(passed=3)
+        assert not [*Path(real).rglob("stopped-*")]
