@@ -22,7 +22,7 @@ FAILED_SECONDS = 300.0
 STALLED = "the disk has stalled"
 
 _running: dict[object, tuple[str, float]] = {}  # the folder and the start of each write
-_failed: dict[str, tuple[str, float]] = {}  # the cause and the time, by folder
+_failed: dict[str, tuple[OSError, float]] = {}  # the cause and the time, by folder
 _is_stuck: dict[str, Callable[[], bool]] = {}  # whether the last patient write still runs
 
 
@@ -37,16 +37,23 @@ def watched(folder: str) -> Iterator[None]:
     except OSError as error:
         # The disk is not to blame for a cleaner, or for a socket's long path, which Python refuses.
         if error.errno not in (errno.ENOENT, None, *OUT_OF_RESOURCES):
-            _failed[folder] = str(error.strerror), time.monotonic()
+            # A copy, since the traceback would keep the written data alive.
+            _failed[folder] = OSError(error.errno, error.strerror), time.monotonic()
         raise
     finally:
         del _running[key]
 
 
+def failures() -> dict[str, OSError]:
+    """Returns the errors of recent writes, by folder."""
+    now = time.monotonic()
+    return {folder: why for folder, (why, at) in [*_failed.items()] if now - at < FAILED_SECONDS}
+
+
 def problems() -> dict[str, str]:
     """Returns why writes do not succeed, by folder."""
     now = time.monotonic()
-    failed = {folder: why for folder, (why, at) in [*_failed.items()] if now - at < FAILED_SECONDS}
+    failed = {folder: str(error.strerror) for folder, error in failures().items()}
     stalled = {folder: STALLED for folder, at in [*_running.values()] if now - at >= STALL_SECONDS}
     return failed | stalled
 
