@@ -19,6 +19,7 @@ from otp.alerts.policy import DOWN, NO_ANSWER, Policy
 from otp.client.control import view
 from otp.client.control.status import Status, status
 from otp.client.control_connection import ControlConnection
+from otp.core import marker
 from otp.core.alerts import (
     FAILED_ALERT,
     FAILED_PING,
@@ -178,6 +179,14 @@ def _send(node: socket.socket, result: AlertRound) -> None:
         node.send(msgspec.msgpack.encode(result), socket.MSG_DONTWAIT)
 
 
+def _exit_reason(run_dir: str) -> str:
+    """A node that crashes records the exception before its socket to this process closes."""
+    found = marker.read(run_dir)
+    if found is not None and found.exit_reason:
+        return found.exit_reason
+    return "it was killed, or has crashed"
+
+
 def main() -> None:
     """Watches the node, or only reports the failure that it is exiting with."""
     set_process_name("alerts")
@@ -189,7 +198,7 @@ def main() -> None:
         alerts = Alerts(task.node, task.node.alerts)
         if not task.failure:
             _watch(node, alerts, task.node.run_dir, task.node.alerts.every)
-        _send(node, alerts.node_failed(task.failure or "it was killed, or has crashed"))
+        _send(node, alerts.node_failed(task.failure or _exit_reason(task.node.run_dir)))
         alerts.finish()
 
 

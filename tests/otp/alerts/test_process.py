@@ -282,3 +282,22 @@ def test_a_signal_that_the_program_blocks_does_not_disable_the_limit_of_pings(
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
     wait_until(lambda: "failed_ping" in kinds(node))
+
+
+@pytest.mark.long
+def test_the_alert_about_a_crash_names_the_exception(
+    otp_start, patient, mails, monitor, monkeypatch
+):
+    (mails.folder / "sitecustomize.py").write_text(
+        "import sys\n"
+        "if 'otp.node.launch' in sys.orig_argv:\n"
+        "    from otp.supervisor.strategy import SupervisorMachine\n"
+        "    SupervisorMachine._handle_exit = lambda *args: 1 / 0\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(mails.folder), prepend=os.pathsep)
+    node = otp_start(TREE, alerts=patient)
+    monitor.wait_for_pings()
+    process = alert_process(node.pid)
+    os.kill(node.kill("web", signal=0), signal.SIGKILL)
+    assert "ZeroDivisionError" in mails.wait_for("the node has exited")
+    wait_until(lambda: is_gone(process))
