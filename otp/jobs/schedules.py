@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
+from functools import partial
 
 from otp.core.containment import contained
 from otp.core.frames import Failure
@@ -105,9 +106,22 @@ class Schedules:
             self._checked = now
         for supervisor in list(self._supervisors.all()):
             for child in supervisor.scheduled():
-                with contained():  # the other jobs still run
+                # The other jobs still run.
+                with contained(partial(self._check_failed, supervisor, child, before, now)):
                     self._check_job(supervisor, child, before, now)
         self.start()
+
+    def _check_failed(
+        self, supervisor: RunningSupervisor, child: WireChild, before: int, now: int, problem: str
+    ) -> None:
+        """Reports a skipped run, unless it is certain that none was due."""
+        with contained():  # this may be the very call that has failed
+            if next_run(child.schedule, child.timezone, before) > now:
+                return
+        self._skipped(supervisor, child, problem)
+
+    def _skipped(self, supervisor: RunningSupervisor, child: WireChild, problem: str) -> None:
+        self._report(RunSkipped(supervisor.path_of(child.id), time.time(), problem))
 
     def _check_job(
         self, supervisor: RunningSupervisor, child: WireChild, before: int, now: int
@@ -130,19 +144,21 @@ class Schedules:
         self._after_delay(child, lambda: self._run(supervisor, child))
 
     def _run(self, supervisor: RunningSupervisor, child: WireChild) -> None:
-        if _scheduled(supervisor, child) is not None:
-            run_job(self._supervisors, supervisor, child.id, self._report)
+        with contained(partial(self._skipped, supervisor, child)):  # it may come after a delay
+            if _scheduled(supervisor, child) is not None:
+                run_job(self._supervisors, supervisor, child.id, self._report)
 
     def _catch_up(self, supervisor: RunningSupervisor, child: WireChild, due: int) -> None:
         """Runs a job with `missed: run`. It is recorded after its delay, so a stop loses no run."""
         address = supervisor.address_of(child.id)
 
         def record() -> None:
-            current = _scheduled(supervisor, child)  # a reload may have changed its schedule
-            if current is not None and not supervisor.is_stopping:
-                self._last_runs.add(address, current, due, lambda: self._run(supervisor, child))
-            else:
-                self._last_runs.cancel(address, child)
+            with contained(partial(self._skipped, supervisor, child)):
+                current = _scheduled(supervisor, child)  # a reload may have changed its schedule
+                if current is not None and not supervisor.is_stopping:
+                    self._last_runs.add(address, current, due, lambda: self._run(supervisor, child))
+                else:
+                    self._last_runs.cancel(address, child)
 
         self._last_runs.plan(address, child, due)
         self._after_delay(child, record)

@@ -18,6 +18,7 @@ from otp.jobs import schedules
 from otp.supervisor.events import Begin
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.state_file import StateFile
+from tests.support.containing import PROBLEM, containing, explode
 
 JOBS = (
     WireChild("web"),
@@ -268,3 +269,29 @@ def test_a_schedule_that_changed_during_a_delay_has_missed_nothing(
     assert world.started == ["backup"]
     world.at(2, 6, day=1)
     assert world.delayed == []
+
+
+@pytest.mark.parametrize(
+    ("broken", "skipped"),
+    [
+        ("Schedules._check_job", ["often"]),
+        ("run_job", ["often"]),
+        ("next_run", ["often", "noon"]),  # then nobody knows which are due
+    ],
+)
+def test_a_run_that_a_bug_prevents_is_reported(world, monkeypatch, broken, skipped):
+    monkeypatch.setattr(f"otp.jobs.schedules.{broken}", explode)
+    with containing():
+        world.at(11, 55)
+    assert world.reports == [RunSkipped(f"root/{id}", world.now, PROBLEM) for id in skipped]
+
+
+@pytest.mark.parametrize("missed", ["skip", "run"])
+def test_a_bug_after_the_random_delay_is_reported_too(monkeypatch, missed):
+    world = World(monkeypatch, msgspec.structs.replace(JOBS[1], random_delay=9, missed=missed))
+    world.at(11, 55)
+    monkeypatch.setattr(schedules, "_scheduled", explode)
+    ((_, run),) = world.delayed
+    with containing():
+        run()
+    assert world.reports == [RunSkipped("root/often", world.now, PROBLEM)]
