@@ -6,7 +6,7 @@ start never looks like one that a person has stopped, or like a job that waits f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Literal, TypeAlias
 
 import msgspec
@@ -156,6 +156,20 @@ def is_off_on_purpose(row: ProcessInfo) -> bool:
     if name == "stopped":
         return row.paused or row.kept
     return name in ("inactive", "scheduled", "finished", "standby")
+
+
+def supervisors_by_path(rows: Sequence[ProcessInfo]) -> dict[str, ProcessInfo]:
+    """Returns the rows of the supervisors. That of the node may have the path of the root."""
+    return {row.path: row for row in rows if row.type == "supervisor"}
+
+
+def reachable_part(path: str, supervisors: Mapping[str, ProcessInfo]) -> str:
+    """Shortens a path until it names a child of a running supervisor, which can take requests."""
+    while above := path.rpartition("/")[0]:
+        if above in supervisors and supervisors[above].state == "running":
+            break
+        path = above
+    return path
 
 
 def has_failed_run(row: ProcessInfo) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import Callable
@@ -15,6 +16,9 @@ from otp.core.text import one_line
 
 WARNING_SECONDS = 300.0
 """How long the status warns of an exception, beyond the time that `alerts` need to notice it."""
+QUIET_INTERVALS = 3
+QUIET_SECONDS_MIN = 2.0
+"""A repeating system error is over after `QUIET_INTERVALS` of its own, but no sooner than this."""
 LOGGED_MAX = 100
 """How many different tracebacks a node logs."""
 FILE_VARIABLE = "OTP_MISTAKES_FILE"
@@ -44,6 +48,9 @@ class Mistakes:
             self._seconds += config.alerts.every + config.alerts.grace
         self._warning: list[Condition] = []
         self._until = 0.0
+        self._last_system_error = -math.inf
+        self._note: list[Condition] = []
+        self._note_until = 0.0
 
     def record(self, error: Exception) -> str:
         """Returns the problem, for the answer to a request or the reason of an exit."""
@@ -51,6 +58,7 @@ class Mistakes:
         places = traceback_of(error)
         if is_system_error(error):
             problem = text = f"a system call failed in the node ({error}); check limits and disks"
+            self._note_if_repeated(error)
         else:
             problem = f"the node has hit a bug in otp ({summary}); please report it"
             text = f"{problem}\n{places}{summary}"
@@ -65,9 +73,26 @@ class Mistakes:
         return problem
 
     def _warn(self, text: str) -> None:
-        since = next((one.since for one in self.conditions()), time.time())
+        since = self._warning[0].since if time.monotonic() < self._until else time.time()
         self._warning = [Condition("internal_error", text, since=since)]
         self._until = time.monotonic() + self._seconds
 
+    def _note_if_repeated(self, error: Exception) -> None:
+        """Nobody reports that the call works again, so the note ends when the errors do."""
+        now = time.monotonic()
+        interval = now - self._last_system_error
+        self._last_system_error = now
+        if interval > WARNING_SECONDS:
+            return
+
+        text = f"system calls keep failing in the node ({error}), so it may skip checks and jobs"
+        self._note = [Condition("system_error", f"{text}; check limits and disks")]
+        quiet = min(max(QUIET_INTERVALS * interval, QUIET_SECONDS_MIN), WARNING_SECONDS)
+        # One round of checks may have several errors, whose short intervals say nothing.
+        self._note_until = max(self._note_until, now + quiet)
+
     def conditions(self) -> list[Condition]:
-        return self._warning if time.monotonic() < self._until else []
+        now = time.monotonic()
+        warning = self._warning if now < self._until else []
+        note = self._note if now < self._note_until else []
+        return warning + note

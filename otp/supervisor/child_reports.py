@@ -73,6 +73,10 @@ class ChildReports:
                     last_exit = one_line(supervisor.child(report.id).last_exit)
                     cause = f"{why}; last exit: {last_exit}; see `otp logs {path}`"
                     supervisor._crashes.gave_up(supervisor.path, cause, now)
+                    # It exits with `shutdown`, after which only a permanent child restarts.
+                    # The node retries its own supervisors.
+                    if supervisor.spec.restart != "permanent" and not supervisor.internal:
+                        supervisor._crashes.gave_up_for_good(supervisor.path, cause, now)
             case "auto_shutdown":
                 event = GaveUp(supervisor.path, now, AUTO_SHUTDOWN)
         return event

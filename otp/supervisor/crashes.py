@@ -16,6 +16,8 @@ from otp.core.text import one_line
 
 SERIES_MAX = 10_000
 """A pool may give each child a new path, so only this many of the latest series are kept."""
+FINAL_GIVE_UPS_MAX = 1_000
+"""Each has a line in the status and in the metrics, and dynamic supervisors can be countless."""
 FREQUENT_RESTARTS = 5
 FREQUENT_SECONDS = 3600.0
 """`FREQUENT_RESTARTS` within this time are frequent."""
@@ -44,6 +46,8 @@ class CrashHistory:
         self._series: dict[str, Series] = {}
         self.restarts = RestartHistory()
         self._give_ups: dict[str, Condition] = {}  # by the path of the supervisor
+        # `forget` keeps these: an update that passes its trial may not have started them.
+        self._final_give_ups: dict[str, Condition] = {}
         self._kills: dict[str, Condition] = {}
 
     def of(self, path: str) -> Series:
@@ -77,6 +81,23 @@ class CrashHistory:
         if len(self._give_ups) > SERIES_MAX:
             del self._give_ups[next(iter(self._give_ups))]
 
+    def gave_up_for_good(self, path: str, why: str, now: float) -> None:
+        """Records that a supervisor stays down, until it is started or stopped."""
+        # The oldest stay, so that a flood of dynamic supervisors ends no warning.
+        if len(self._final_give_ups) < FINAL_GIVE_UPS_MAX:
+            self._final_give_ups[path] = Condition("gave_up_for_good", why, path, since=now)
+
+    def dismiss(self, path: str) -> None:
+        """A request has stopped or removed a child, so nothing within it is expected to run."""
+        self._final_give_ups.pop(path, None)
+        self.dismiss_below(path)
+
+    def dismiss_below(self, top: str) -> None:
+        """A supervisor is starting or stopping all its children, even those that gave up."""
+        for path in [*self._final_give_ups]:
+            if is_below(path, top):
+                del self._final_give_ups[path]
+
     def stopped(self, path: str, kill: str, now: float) -> None:
         """Keeps the reason of a stop that has ended in a kill, until one ends without."""
         self._kills.pop(path, None)
@@ -85,11 +106,13 @@ class CrashHistory:
 
     def started(self, path: str) -> None:
         """A child is ready. If it is a supervisor, it has got over its give-up."""
+        self._final_give_ups.pop(path, None)
         self._give_ups.pop(path, None)
 
     def conditions(self, now: float) -> list[Condition]:
         """Returns the frequent restarts, the give-ups and the stops by force."""
-        return [*self.restarts.conditions(now), *self._give_ups.values(), *self._kills.values()]
+        give_ups = [*self._give_ups.values(), *self._final_give_ups.values()]
+        return [*self.restarts.conditions(now), *give_ups, *self._kills.values()]
 
     def forget(self, path: str) -> None:
         """Ends the series of a child, and drops its restarts."""

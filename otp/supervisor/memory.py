@@ -7,7 +7,6 @@ fork server does not count: see `fork_memory`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from otp.core import text as sizes
 from otp.core.contained_reactor import contained_callbacks
@@ -85,8 +84,8 @@ class MemoryGuard:
                 server = None
                 if process.start_method in ("fork", "import"):
                     server = servers[server_pids.get(process.fork_server, 0)]
-                with contained(), suppress(OSError):  # such as too many open files: try next time
-                    measured[process] = self._measure(pids, process.spec.memory_max, server)
+                with contained():
+                    measured[process] = self._size_of(process, pids, server)
         # The largest worker of a pool goes first, since it is the closest to a kill.
         for process, size in sorted(measured.items(), key=lambda item: -item[1]):
             with contained():
@@ -94,6 +93,17 @@ class MemoryGuard:
         if self._watched:
             spent = self._reactor.now() - started
             self._measure_in(max(SAMPLE_SECONDS, spent / SHARE_MAX))
+
+    def _size_of(self, process: ChildProcess, pids: list[int], server: ServerMemory | None) -> int:
+        """Returns 0 if the size is unknown. The next round tries again."""
+        process.blocked_checks.pop("memory_max", None)
+        try:
+            return self._measure(pids, process.spec.memory_max, server)
+        except (FileNotFoundError, ProcessLookupError):  # one of the processes has just exited
+            return 0
+        except OSError as error:  # such as too many open files
+            process.blocked_checks["memory_max"] = str(error)
+            return 0
 
     def _check(self, process: ChildProcess, size: int) -> None:
         limit = process.spec.memory_max

@@ -119,8 +119,14 @@ class RunningSupervisor:
             yield from inner.with_descendants()
 
     def conditions(self) -> list[Condition]:
-        """The findings from the exits in its whole tree, beyond the rows of `otp ps`."""
-        return self._crashes.conditions(time.time())
+        """The findings from the exits and checks in its tree, beyond the rows of `otp ps`."""
+        blocked = [
+            Condition("blocked_check", f"its `{field}` check cannot run: {why}", process.path)
+            for supervisor in self.with_descendants()
+            for process in supervisor.processes
+            for field, why in process.blocked_checks.items()
+        ]
+        return [*self._crashes.conditions(time.time()), *blocked]
 
     # ------------------------------------------------------------ its children
 
@@ -249,6 +255,16 @@ class RunningSupervisor:
                 self._paused.add(id)
             case RestartChild(id) | StopChild(id, returns=True):
                 self._paused.discard(id)
+
+    def _dismiss_give_ups(self, request: Any) -> None:
+        """Ends the warnings within a child that is down, if a request wants it to stay down.
+
+        The answer does not matter: the machine refuses to stop a child that it has removed.
+        """
+        match request:
+            case DeleteChild(id) | TerminateChild(id) | StopChild(id, returns=False):
+                if not (is_pid(id) or self.child(id).is_active):
+                    self._crashes.dismiss(self.path_of(id))
 
     def _forget_removed_children(self) -> None:
         """Drop data of removed children, since a pool may give each new child a new id."""

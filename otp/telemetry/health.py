@@ -31,7 +31,9 @@ from otp.core.states import (
     is_down,
     is_in_crash_loop,
     obstacle_to_runs,
+    reachable_part,
     state_name,
+    supervisors_by_path,
 )
 from otp.core.text import one_line
 from otp.telemetry.certificates import certificate_problems
@@ -196,6 +198,18 @@ def _give_ups(facts: Facts) -> Findings:
     for path, since, text in _condition("gave_up")(facts):
         if any(is_within(row.path, path) and is_down(row) for row in facts.rows):
             yield path, since, text
+
+
+def _final_give_ups(facts: Facts) -> Findings:
+    """Leaves out a supervisor that is being started again, or that another node has taken over."""
+    supervisors = supervisors_by_path(facts.rows)
+    for path, since, cause in _condition("gave_up_for_good")(facts):
+        target = reachable_part(path, supervisors)
+        text = f"it gave up, and stays down: {cause}. This ends with"
+        if target not in supervisors:  # temporary or dynamic, so its parent has removed it
+            yield path, since, f"{text} `otp stop {target}`"
+        elif state_name(supervisors[target]) in ("stopped", "failed"):
+            yield path, since, f"{text} `otp start {target}` or `otp stop {target}`"
 
 
 def _stuck_workers(facts: Facts) -> Findings:
@@ -549,6 +563,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "crash_loop": _crash_loops,
     "frequent_restarts": _frequent_restarts,
     "gave_up": _give_ups,
+    "gave_up_for_good": _final_give_ups,
     "stuck_worker": _stuck_workers,
     "failing_calls": _failing_calls,
     "growing_queue": _growing_queues,
@@ -614,6 +629,8 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "dropped_logs": _condition("dropped_logs"),
     "bad_disk": _condition("bad_disk"),
     "internal_error": _condition("internal_error"),
+    "blocked_check": _condition("blocked_check"),
+    "system_error": _condition("system_error"),
     "no_tree": _no_tree,
     "failed_wake": _condition("failed_wake"),
     "killed_server": _condition("killed_server"),
@@ -629,6 +646,8 @@ LEVELS: dict[str, Literal["with_alerts", "note"]] = {
     "bad_disk": "with_alerts",
     "frequent_restarts": "note",
     "gave_up": "note",
+    "blocked_check": "note",
+    "system_error": "note",
     "killed_server": "note",
     "skipped_runs": "note",
     "outdated_member": "note",

@@ -32,6 +32,7 @@ from otp.core.paths import is_below, is_within
 from otp.core.requests import (
     ChildInfo,
     ChildNews,
+    Condition,
     GetConditions,
     GetDeclared,
     KeepStopped,
@@ -44,7 +45,13 @@ from otp.core.requests import (
     TerminateChild,
     UpdateCode,
 )
-from otp.core.states import is_off_on_purpose, should_run, state_name
+from otp.core.states import (
+    is_off_on_purpose,
+    reachable_part,
+    should_run,
+    state_name,
+    supervisors_by_path,
+)
 from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import open_pidfd
 from otp.core.tree import is_forgotten
@@ -96,7 +103,19 @@ class Lifecycle:
 
     def find_all(self, paths: Sequence[str]) -> list[Selection]:
         """The targets of all these. Raises OtpError."""
-        return find_all(self.rows(), paths)
+        rows = self.rows()
+        try:
+            return find_all(rows, paths)
+        except OtpError:
+            # Only as a last resort, so that a pattern never asks to start what is gone.
+            return find_all([*rows, *self._removed_supervisors(rows)], paths)
+
+    def _removed_supervisors(self, rows: Sequence[ProcessInfo]) -> list[ProcessInfo]:
+        """Rows for the temporary and dynamic ones that have a warning, which `stop` ends."""
+        listed = supervisors_by_path(rows)
+        paths = {reachable_part(one.path, listed) for one in self._conditions("gave_up_for_good")}
+        row = ProcessInfo("", "supervisor", "undefined", pid=0, process="", restarts=0, started=0)
+        return [replace(row, path=path, restart="temporary") for path in sorted(paths - {*listed})]
 
     def stop_node(self) -> int:
         """Shuts down the node and returns its pid after it has exited."""
@@ -121,11 +140,14 @@ class Lifecycle:
 
     def held_up(self) -> list[str]:
         """Names the way on for children that wait for a stopped sibling."""
+        return [condition.text for condition in self._conditions("held_up")]
+
+    def _conditions(self, kind: str) -> list[Condition]:
         try:
             found = self._control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX).found
         except OtpError:  # it is too old, or has exited after the stop
             return []
-        return [condition.text for condition in found if condition.kind == "held_up"]
+        return [condition for condition in found if condition.kind == kind]
 
     def _standbys(self, targets: Sequence[Selection]) -> list[ChildNews]:
         """Returns an event for each target that is a singleton on standby now."""
@@ -172,7 +194,9 @@ class Lifecycle:
             except Undecodable:  # an older node
                 self._ask(TerminateChild(name), supervisor, row.path)
         except SupervisorError as error:
-            if error.reason != "not_found":  # its supervisor has forgotten it since its exit
+            # Its supervisor may have forgotten it since its exit.
+            was_dynamic = error.reason == "simple_one_for_one" and row.state == "undefined"
+            if error.reason != "not_found" and not was_dynamic:
                 raise _refused(error, target) from error
         self._on_change(ChildNews(row.path, "stopped"))
 

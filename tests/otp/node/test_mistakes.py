@@ -2,6 +2,7 @@
 
 import errno
 import time
+from unittest.mock import Mock
 
 import pytest
 
@@ -59,6 +60,20 @@ def test_a_failed_system_call_is_no_bug():
 
     assert log == [problem]
     assert "Too many open files" in problem
+    assert not recorded.conditions()
+
+
+def test_a_system_error_is_a_note_while_it_repeats(monkeypatch):
+    recorded, _ = recorder()
+    clock = Mock()
+    monkeypatch.setattr(module, "time", clock)
+    for now in (0, 0, 60, 60):  # two jobs, once a minute
+        clock.monotonic.return_value = now
+        recorded.record(raised(OSError(errno.EAGAIN, "try again")))
+
+    clock.monotonic.return_value = 120
+    assert [one.kind for one in recorded.conditions()] == ["system_error"]
+    clock.monotonic.return_value = 241
     assert not recorded.conditions()
 
 
