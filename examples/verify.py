@@ -233,6 +233,8 @@ VOTER = {"voter": HEX, "key?": HEX, "ballot?": HEX, "replaces?": HEX, "signature
 BALLOT = {"n": POSITIVE, "v?": [str], "a?": [str], "r?": [[str]], "s?": dict, "x?": str, "p?": str}
 # fmt: on
 
+ZIP_START = b"PK\x03\x04"
+FIRST_NAME = slice(30, 100)  # these bytes of a zip file begin with the name of its first entry
 REQUIRED_FILES = {"election.json", "ballots.jsonl", "counts.json"}
 OPTIONAL_FILES = {"members.jsonl", "voters.jsonl"}
 QUESTION_FILES = [f"{number}.zip" for number in range(1, MAX_QUESTIONS + 1)]
@@ -282,27 +284,33 @@ def shaped_object(value: Json, shape: Json, where: str) -> Json:
 
 def read_zip(source: Path | bytes) -> dict[str, bytes]:
     try:
+        if isinstance(source, Path) and source.is_dir():
+            raise UnreadableError("this is a folder; use the zip file, without unpacking it")
         size = len(source) if isinstance(source, bytes) else source.stat().st_size
         expect(size <= MAX_BYTES, f"the file is larger than {MAX_BYTES // MIB} MiB")
-        with zipfile.ZipFile(
-            io.BytesIO(source) if isinstance(source, bytes) else source
-        ) as archive:
+        with (
+            io.BytesIO(source) if isinstance(source, bytes) else source.open("rb") as file,
+            zipfile.ZipFile(file) as archive,
+        ):
             check_entries(archive.infolist(), size)
+            file.seek(0)
+            check_complete(file.read(FIRST_NAME.stop), archive.namelist())
             # Asking for the declared size bounds the memory even if an entry lies about it.
             return {
                 entry.filename: archive.open(entry).read(entry.file_size + 1)
                 for entry in archive.infolist()
             }
-    except (
-        OSError,
-        EOFError,
-        ValueError,
-        OverflowError,
-        RuntimeError,
-        zipfile.BadZipFile,
-        zlib.error,
-    ) as error:
+    except zipfile.BadZipFile as error:
+        raise UnreadableError(f"not a readable zip file ({error}); download it again") from None
+    except (OSError, EOFError, ValueError, OverflowError, RuntimeError, zlib.error) as error:
         raise UnreadableError(f"not a readable zip file ({error})") from None
+
+
+def check_complete(start: bytes, names: list[str]) -> None:
+    # If a vote.zip has lost its end, zipfile opens the last complete question inside it instead.
+    if start.startswith(ZIP_START):
+        is_listed = start[FIRST_NAME].startswith(tuple(name.encode() for name in names))
+        expect(is_listed, "the zip file is incomplete; download it again")
 
 
 def check_entries(entries: list[zipfile.ZipInfo], size: int) -> None:

@@ -6,7 +6,7 @@ vote.zip holds such an export for each question of a vote.
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -39,6 +39,7 @@ VOTE_FORMAT = "ballot-vote-export/1"
 EXPORTS = tuple(f"{number}.zip" for number in range(1, 101))
 """The names of the exports in a vote.zip. Officers can create half as many questions."""
 
+_ZIP_START = b"PK\x03\x04"
 _FIRST_NAME = slice(30, 100)
 """The bytes of a zip file that begin with the name of its first file."""
 
@@ -51,7 +52,12 @@ def has_election(file: Path) -> bool:
                 return any(Path(name).name in ("election.json", VOTE) for name in zip.namelist())
         except (BadZipFile, NotImplementedError, ValueError):
             pass  # a download that was cut off still has its beginning
-    return first_bytes(file)[_FIRST_NAME].startswith(tuple(name.encode() for name in FILES))
+    return _begins_with(first_bytes(file), (*FILES, VOTE))
+
+
+def _begins_with(start: bytes, names: Iterable[str]) -> bool:
+    """Returns whether the first file in a zip file has one of these names."""
+    return start[_FIRST_NAME].startswith(tuple(name.encode() for name in names))
 
 
 def load_archive(file: Path, *, method: str | None = None, seats: int | None = None) -> Dataset:
@@ -93,8 +99,12 @@ def exports_in(folder: Path) -> list[Path]:
 
 def _unpack(file: Path, folder: Path, advice: str, or_vote: bool) -> None:
     """Writes the files of an export to a folder. Raises FileError."""
-    if not file.is_file():
+    if not file.exists():
         raise FileError(file, None, "file not found; expected the export.zip of an election")
+    if file.is_dir():
+        raise FileError(file, None, "is a folder; use the zip file, without unpacking it")
+    if not file.is_file():
+        raise FileError(file, None, "is a pipe or a device; save the download as a file")
     try:
         size_max = min(FILE_BYTES_MAX, max(RATIO_FREE_BYTES, file.stat().st_size * RATIO_MAX))
         with ZipFile(file) as zip:
@@ -112,6 +122,7 @@ def _unpack(file: Path, folder: Path, advice: str, or_vote: bool) -> None:
             elif {*names} - {VOTERS, MEMBERS} != {*FILES} or len(names) > FILES_MAX:
                 problem = f"is not an export: an export must contain {listing(FILES)}"
                 raise FileError(file, None, problem + advice)
+            _check_complete(file, names)
             for name in names:
                 if (folder / name).exists():  # another program might show the unchecked one
                     raise FileError(file, None, f"contains {name} twice; download it again")
@@ -127,3 +138,15 @@ def _unpack(file: Path, folder: Path, advice: str, or_vote: bool) -> None:
             raise  # such as a full disk, which another download would not fix
         problem = f"is damaged or is not a zip file: {error}; download it again"
         raise FileError(file, None, problem) from None
+
+
+def _check_complete(file: Path, names: list[str]) -> None:
+    """Raises FileError if `names` are those of another zip file inside this one.
+
+    zipfile searches backwards for the list of names. If a vote.zip has lost its end, it finds the
+    list of the last complete question, which would pass for an export.
+    """
+    with file.open("rb") as stream:
+        start = stream.read(_FIRST_NAME.stop)
+    if start.startswith(_ZIP_START) and not _begins_with(start, names):
+        raise FileError(file, None, "is incomplete; download it again")

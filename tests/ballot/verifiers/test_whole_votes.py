@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from zipfile import ZIP_STORED
 
 import msgspec
 import pytest
@@ -16,7 +17,9 @@ from ballot.cli import command_line
 from ballot.election import messages as m
 from ballot.election.counting.tally import CountInputs, count
 from ballot.files.dataset import exported
+from ballot.files.export.archive import unpacked
 from ballot.files.export.folder import encoded
+from ballot.files.reading import FileError
 from ballot.web.audit.signatures import SignedCount, SignedCounts, Signer, basis_of, hash_of
 from ballot.web.base.api_types import Count, Restores
 from ballot.web.results.export_job import zipped
@@ -65,7 +68,7 @@ def question(key, paper=PAPER, key_of="CLUB", signers="", **edits):
 
 def vote(*exports, marker=MARKER):
     files = {f"{number}.zip": each for number, each in enumerate(exports, start=1)}
-    return zipped({"vote.json": marker, **files}, AT)
+    return zipped({"vote.json": marker, **files}, AT, ZIP_STORED)
 
 
 @pytest.fixture
@@ -115,6 +118,47 @@ def test_a_whole_vote_is_shown_in_its_signed_order(both, tmp_path, capsys):
 def test_an_election_without_a_paper_is_a_whole_vote(both):
     assert both(vote(question("club/a", msgspec.UNSET)))[0] == 0
     assert both(vote(question("club/a", msgspec.UNSET), question("club/b", msgspec.UNSET)))[0] == 1
+
+
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.999])
+def test_a_cut_vote_must_be_downloaded_again(both, tmp_path, capsys, share):
+    content = vote(*map(question, KEYS))
+    code, ours, theirs = both(content[: int(len(content) * share)])
+    assert code == 2
+    assert "download it again" in ours and "download it again" in theirs
+
+    assert command_line.main(["count", str(tmp_path / "vote.zip")]) == 2
+    assert "download it again" in capsys.readouterr().err
+
+
+def test_a_repacked_vote_is_refused_only_if_it_is_cut(both):
+    files = {"1.zip": question("club/a", msgspec.UNSET), "vote.json": MARKER}
+    content = zipped(files, AT, ZIP_STORED)
+    assert both(content)[0] == both(content + b"\n")[0] == both(b"\n" + content)[0] == 0
+    assert both(content[:-30])[0] == 2
+
+
+@pytest.mark.long
+def test_a_download_that_is_cut_at_any_byte_is_unreadable(tmp_path):
+    file = tmp_path / "download.zip"
+    for content in (question(KEYS[0]), vote(*map(question, KEYS))):
+        file.write_bytes(content)
+        for size in reversed(range(len(content))):
+            os.truncate(file, size)
+            with pytest.raises(FileError, match="download it again"), unpacked(file, or_vote=True):
+                pass
+            with pytest.raises(example.UnreadableError, match="download it again"):
+                example.read_zip(file)
+
+
+def test_a_folder_and_a_pipe_are_not_called_missing(tmp_path, capsys):
+    assert command_line.main(["verify", str(tmp_path)]) == example.main([str(tmp_path)]) == 2
+    for text in capsys.readouterr():
+        assert "is a folder; use the zip file" in text
+
+    os.mkfifo(tmp_path / "download")
+    assert command_line.main(["verify", str(tmp_path / "download")]) == 2
+    assert "is a pipe" in capsys.readouterr().err
 
 
 OTHER_VOTE = msgspec.structs.replace(PAPER, codes_hash=b"another election")
