@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial, reduce
-from io import BufferedReader, BufferedWriter
+from io import SEEK_END, BufferedReader, BufferedWriter
 from itertools import count
 from operator import or_
 from typing import Any, BinaryIO, cast
@@ -35,6 +35,9 @@ MANIFEST_BYTES_MAX = 1 << 20
 UNPACKED_BYTES_MAX = 32 << 30
 """The size of all files in a backup. Shards keep their rows in memory, so real ones are smaller."""
 _BUFFER_BYTES = 1 << 20
+_END_RECORD_START = b"PK\x05\x06"
+_END_RECORD_BYTES = 22
+"""The last record of a zip file. Its last two bytes are the length of the comment that follows."""
 _DAMAGE = (BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError)
 _ANOTHER = "copy the whole file again, or use another backup"
 
@@ -141,6 +144,7 @@ def restore(
     It skips a child that the node lacks, if that has no keys or calls, or is listed in `without`.
     """
     with open(path, "rb") as file, _reporting_damage(path), ZipFile(file) as archive:
+        _check_comment(file, archive.comment)
         manifest = _manifest(archive, path)
         sources = []
         left_out = {}
@@ -159,6 +163,15 @@ def restore(
         counts = restore_together(sources)
         lacks_data = archive.comment.startswith(MISSING_DATA.encode())
         return Summary(manifest.time, counts, left_out=left_out, lacks_data=lacks_data)
+
+
+def _check_comment(file: BinaryIO, comment: bytes) -> None:
+    """`zipfile` accepts a file that is cut off in its comment, where we warn of missing data."""
+    file.seek(-len(comment) - _END_RECORD_BYTES, SEEK_END)
+    record = file.read(_END_RECORD_BYTES)
+    is_padded = not record.startswith(_END_RECORD_START)
+    if not is_padded and int.from_bytes(record[-2:], "little") > len(comment):
+        raise ValueError("its end is missing")
 
 
 def _require_consent(left_out: dict[str, Counts], without: Collection[str]) -> None:
