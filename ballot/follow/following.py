@@ -50,7 +50,7 @@ class StateFile:
             return
         except OSError as error:
             raise StateError(f"{path}: {error.strerror}") from None
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, RecursionError) as error:
             next_ = "delete it, and all changes will be delivered again with the same ids"
             raise StateError(f"{path} is damaged ({error}): {next_}") from None
         if (found.format, found.key) != (FORMAT, key):

@@ -66,6 +66,8 @@ a vote in which members use personal links in a browser:
 The links are saved in members-links.csv, next to the list of members. Send them with any email
 program, and keep the file secret: anyone with a link can vote."""
 
+_SEE_HELP = "`ballot create --help` shows an example"
+
 PEOPLE_ONLY_FIELDS = ("questions", "about", "opens", "closes", "time_zone")
 """The fields that are only allowed in a file with `people:`."""
 
@@ -95,6 +97,11 @@ class _Texts(yaml.BaseLoader):
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         seen = set()
         for key, _ in node.value:
+            if not isinstance(key, yaml.ScalarNode):  # such as a placeholder: `{{ title }}`
+                raise yaml.MarkedYAMLError(
+                    problem="a key must be text; put quotes around text that begins with { or [",
+                    problem_mark=key.start_mark,
+                )
             if key.value in seen:
                 raise yaml.MarkedYAMLError(
                     problem=f"{key.value!r} appears twice", problem_mark=key.start_mark
@@ -276,8 +283,9 @@ def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFi
         )
         raise BadFile(f"{line}: {error.problem}{colon}") from None
     except (yaml.YAMLError, msgspec.ValidationError) as error:
-        help_ = "`ballot create --help` shows an example"
-        raise BadFile(f"{path}: {' '.join(str(error).split())}; {help_}") from None
+        raise BadFile(f"{path}: {' '.join(str(error).split())}; {_SEE_HELP}") from None
+    except RecursionError:
+        raise BadFile(f"{path}: is nested too deeply; {_SEE_HELP}") from None
     except (BadFile, FileError, BadTime) as error:
         raise BadFile(str(error) if str(path) in str(error) else f"{path}: {error}") from None
     if notes is not None:

@@ -81,7 +81,7 @@ def _layout(folder: Path) -> Layout:
         raise OtpError(
             f"{folder} has no {LAYOUT_FILE}; specify the `dir` of a durable child"
         ) from None
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise OtpError(
             f"{folder / LAYOUT_FILE} is damaged ({error}); leave out this folder"
         ) from None

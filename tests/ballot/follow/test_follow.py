@@ -162,12 +162,10 @@ def test_the_state_belongs_to_one_program_and_survives_a_full_disk(tmp_path, mon
     assert "No space left on device" in capsys.readouterr().err
     with pytest.raises(StateError, match="belongs to lake/board"), opened(path, "lake/other"):
         pass
-    path.write_text("{")
-    with (
-        raises(StateError, "delete it"),
-        opened(path, KEY),
-    ):
-        pass
+    for damaged in ("{", '{"deep":' + "[" * 100_000):
+        path.write_text(damaged)
+        with raises(StateError, "delete it"), opened(path, KEY):
+            pass
 
 
 @pytest.mark.long

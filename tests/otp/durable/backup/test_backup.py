@@ -245,6 +245,8 @@ def test_the_export_refuses_what_would_lack_data(tmp_path):
     refused("different durable children", *singles)
     refused("middle of an import", make_folder(tmp_path / "h", (1, ShardNotes("file", False)), ann))
     refused("has no durable.json", tmp_path / "nothing")
+    (make_folder(tmp_path / "i", ann) / "durable.json").write_text('{"deep":' + "[" * 100_000)
+    refused("is damaged", tmp_path / "i")
     with closing(Store(good / "shard-0", key=log_key(0, 1))):
         refused("another process is using it", good)
     for size in (0, 100, 8192, 12288):
