@@ -9,6 +9,8 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
+from http import HTTPStatus
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -23,8 +25,10 @@ from ballot.cli.command_line import ConsoleError, stderr_joins_stdout
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, SLOW, CommandTimeout, Elections, new_id
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
-from ballot.cluster.node import SERVER_FILE, disk_advice, load_node
+from ballot.cluster.node import SERVER_FILE, disk_advice, is_server_read_only, load_node
 from ballot.cluster.records import CoordinationError
+from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
+from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present
 from ballot.election.messages import (
     UNCHANGED,
@@ -156,8 +160,27 @@ def _run(run: Callable[..., Awaitable[Any]], arguments: argparse.Namespace) -> i
     try:
         asyncio.run(connected())
     except ConsoleError as error:
-        raise ConsoleError(f"{error}{disk_advice(cluster.run_dir)}") from None
+        is_read_only = asyncio.run(is_read_only_for_server(cluster.run_dir))
+        advice = disk_advice(cluster.run_dir, is_read_only=is_read_only)
+        raise ConsoleError(f"{error}{advice}") from None
     return 0
+
+
+async def is_read_only_for_server(folder: Path) -> bool:
+    """Returns whether a running single server has a read-only disk.
+
+    This command may have other mounts than the server, as under systemd's `ProtectSystem=strict`.
+    So its own view counts only if the site does not confirm that it can write.
+    """
+    if not is_server_read_only(folder):
+        return False
+    file = load_node(folder / SERVER_FILE)
+    if site := file.installation.calls(file.web.sites).get(parse_node(file.name).data_centre):
+        with suppress(OSError):  # includes the timeout
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                status, _, _ = await fetch(site, "/health/disk")
+            return status != HTTPStatus.OK
+    return True
 
 
 def print_notes(notes: list[str]) -> None:

@@ -22,6 +22,7 @@ from ballot.cli.console import (
     ConsoleSession,
     about_lost,
     connects,
+    is_read_only_for_server,
     lost_elections,
 )
 from ballot.cli.nodes import (
@@ -35,7 +36,7 @@ from ballot.cli.nodes import (
 from ballot.cli.web import node_file
 from ballot.client import CommandTimeout
 from ballot.cluster.growth import too_few_nodes
-from ballot.cluster.node import NodeFile, expiry_warning, is_server_read_only
+from ballot.cluster.node import NodeFile, expiry_warning
 from ballot.cluster.records import CoordinationError, EtcdOptions
 from ballot.cluster.recovery import copies_needed
 from ballot.cluster.topology import COPIES
@@ -90,7 +91,7 @@ async def _status(session: ConsoleSession, arguments: argparse.Namespace) -> Non
         raise await session.missing(arguments.key)
     if store_problem:
         raise ConsoleError(store_problem)
-    if is_server_read_only(session.cluster.run_dir):
+    if await is_read_only_for_server(session.cluster.run_dir):
         raise ConsoleError("ballots cannot be saved")  # every error gets a line about the disk
 
 
@@ -98,9 +99,10 @@ async def _show_all(
     session: ConsoleSession, changes: Changes, store_problem: str, file: NodeFile
 ) -> None:
     """Shows nodes, sites and elections. Raises ConsoleError if an election cannot go on."""
-    (nodes, node_table, asked), (site_answer, site_table) = await asyncio.gather(
-        node_states(session, changes), _site_versions(file)
-    )
+    # One after the other: loading the HTTP client blocks the event loop. On a busy machine, that
+    # would use up the time in which a node must answer.
+    nodes, node_table, asked = await node_states(session, changes)
+    site_answer, site_table = await _site_versions(file)
     clocks = wrong_clocks(asked)
     for name, seconds in clocks.items():
         nodes[name]["clock_seconds"] = round(seconds, 1)

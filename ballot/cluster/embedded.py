@@ -38,6 +38,7 @@ from ballot.cluster.node import (
     SiteOptions,
     check_owner,
     disk_advice,
+    is_server_read_only,
     load_node,
     sleep_problems,
     tree_file,
@@ -491,7 +492,8 @@ def _nothing_runs(run_dir: Path | None) -> str:
     """Says how to start what has been in this folder, or what this user has started before."""
     if run_dir and os.path.exists(run_dir / SERVER_FILE):
         command = f"ballot serve --dir {quote(str(run_dir))}"
-        return f"the server is not running; start it with `{command}`{disk_advice(run_dir)}"
+        advice = disk_advice(run_dir, is_read_only=is_server_read_only(run_dir))
+        return f"the server is not running; start it with `{command}`{advice}"
     text = "no cluster is running; start one with `ballot cluster`"
     if run_dir:
         return text

@@ -404,10 +404,10 @@ def is_server_read_only(folder: Path) -> bool:
     return False
 
 
-def disk_advice(folder: Path) -> str:
+def disk_advice(folder: Path, *, is_read_only: bool) -> str:
     """Returns a line to append to an error if a single server's disk is read-only or full."""
     disk = f"\nthe disk that holds {folder} is"
-    if is_server_read_only(folder):
+    if is_read_only:
         return f"{disk} read-only: run `ballot backup`, then look for the cause with `dmesg`"
     with suppress(OSError):
         if (folder / SERVER_FILE).exists() and is_disk_full(folder):

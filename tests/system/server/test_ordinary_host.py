@@ -5,12 +5,15 @@ from __future__ import annotations
 import socket
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
+from itertools import repeat
+from unittest.mock import AsyncMock
 from urllib.request import urlopen
 
 import pytest
 
 pytest.importorskip("litestar")
 
+from ballot.cli import command_line, console, status
 from ballot.web.base.server import CONNECTIONS_MAX
 from ballot.web.base.streams import READERS_MAX
 from otp.testing import eventually
@@ -83,9 +86,39 @@ def test_a_monitor_can_ask_for_the_disk(server):
     eventually(lambda: ask() == b"ok\n", within=SECONDS_MAX)
 
 
-def test_the_status_names_the_read_only_disk_of_a_running_server(server):
-    done = on_read_only_disk(server.run_dir, "status")
+def test_a_folder_that_is_read_only_for_the_command_alone_is_no_bad_disk(server):
+    def run(*words):
+        return on_read_only_disk(server.run_dir, *words)
 
-    assert done.returncode == 1
-    assert "not running" not in done.stderr
-    assert f"the disk that holds {server.run_dir} is read-only" in done.stderr
+    # Here too, the disk of a busy machine may really be too slow for a while.
+    eventually(lambda: run("status").returncode == 0, within=SECONDS_MAX)
+    eventually(lambda: "read-only" not in run("open", "a/none").stderr, within=SECONDS_MAX)
+
+
+@pytest.mark.parametrize("answer", [(503, b"", True), ConnectionRefusedError, TimeoutError])
+def test_the_status_names_the_read_only_disk_of_a_running_server(
+    server, monkeypatch, capsys, answer
+):
+    # Linux does not remount a disk as read-only while a server has files open for writing.
+    monkeypatch.setattr(console, "is_server_read_only", lambda folder: True)
+    monkeypatch.setattr(console, "fetch", AsyncMock(side_effect=repeat(answer)))
+
+    assert command_line.main(["status", "--dir", str(server.run_dir)]) == 1
+    error = capsys.readouterr().err
+    assert "not running" not in error
+    assert f"the disk that holds {server.run_dir} is read-only" in error
+
+
+def test_the_status_has_the_answers_of_the_nodes_before_it_asks_a_site(server, monkeypatch):
+    """On a busy machine, loading the HTTP client takes longer than a node may take to answer."""
+    node_states, ask_site = status.node_states, AsyncMock(return_value=None)
+
+    async def undisturbed(*arguments):
+        states = await node_states(*arguments)
+        ask_site.assert_not_called()
+        return states
+
+    monkeypatch.setattr(status, "node_states", undisturbed)
+    monkeypatch.setattr(status, "site_version", ask_site)
+    command_line.main(["status", "--dir", str(server.run_dir)])
+    ask_site.assert_called_once()
