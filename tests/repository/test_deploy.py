@@ -16,6 +16,7 @@ import yaml
 
 from ballot.cli.command_line import main
 from otp.cli import certificates
+from tests.support.systemd_units import verify_unit
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
@@ -141,19 +142,30 @@ def test_systemd_never_gives_up(file: Path) -> None:
     assert unit["Service"]["Restart"] == "always"
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 @pytest.mark.parametrize("name", sorted(file.name for file in DEPLOY.glob("*.service")))
 def test_the_unit_is_valid(tmp_path: Path, name: str) -> None:
     text = (DEPLOY / name).read_text()
     unit = tmp_path / name
     unit.write_text(re.sub("^ExecStart=[^ ]+", f"ExecStart={sys.executable}", text, flags=re.M))
-    done = subprocess.run(
-        ["systemd-analyze", "verify", str(unit)], capture_output=True, text=True, check=False
-    )
-    assert (done.returncode, done.stderr) == (0, "")
+    verify_unit(unit)
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+@pytest.mark.long
+@pytest.mark.parametrize("own", ["ours.service", "ours.service.d/more.conf"])
+def test_only_warnings_about_our_own_unit_count(tmp_path: Path, own: str) -> None:
+    valid = "[Service]\nExecStart=/bin/true\n"
+    unit = tmp_path / "ours.service"
+    unit.write_text(f"[Unit]\nWants=yours.service\n{valid}")
+    (tmp_path / "yours.service").write_text(f"{valid}NewerKey=1\n")
+    verify_unit(unit)
+
+    (tmp_path / "ours.service.d").mkdir()
+    with (tmp_path / own).open("a") as file:
+        file.write("[Service]\nMisspelt=1\n")
+    with pytest.raises(AssertionError, match="Misspelt"):
+        verify_unit(unit)
+
+
 def test_systemd_lets_the_first_member_of_etcd_wait_for_the_others(tmp_path: Path) -> None:
     """It is ready when most members run, and people start the machines one after the other."""
     guide = (ROOT / "docs/elections/four-communities.md").read_text(encoding="utf-8")
@@ -164,14 +176,7 @@ def test_systemd_lets_the_first_member_of_etcd_wait_for_the_others(tmp_path: Pat
     subprocess.run(command.replace("/etc/systemd/system", str(tmp_path)), shell=True, check=True)
     (drop_in,) = (tmp_path / "etcd.service.d").glob("*.conf")
     assert drop_in.read_text() == "[Service]\nTimeoutStartSec=infinity\n"
-    done = subprocess.run(
-        ["systemd-analyze", "verify", str(unit)],
-        env={**os.environ, "SYSTEMD_UNIT_PATH": f"{tmp_path}:"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert (done.returncode, done.stderr) == (0, "")
+    verify_unit(unit, SYSTEMD_UNIT_PATH=f"{tmp_path}:")
 
 
 def test_the_image_has_all_files_that_the_package_needs() -> None:

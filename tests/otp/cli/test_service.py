@@ -24,6 +24,7 @@ from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import mount_unit, used_paths
 from tests.otp.programs import SECONDS_MAX, Command
 from tests.support.forks import forks_with_threads
+from tests.support.systemd_units import verify_unit
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
 ODD_NAME = '50% $HOME "tree".yaml'
@@ -45,22 +46,6 @@ def config(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return tmp_path / "config"
 
 
-def verify(unit: Path, *, user: bool) -> None:
-    """Lets systemd check a unit, if it is installed."""
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("systemd-analyze is not installed")
-    # The system's own units put sockets there, and `tmp_path` can be too long for a socket.
-    with tempfile.TemporaryDirectory() as runtime_dir:
-        done = subprocess.run(
-            ["systemd-analyze", "verify", "--user" if user else "--system", str(unit)],
-            env={**os.environ, "XDG_RUNTIME_DIR": runtime_dir},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-    assert (done.returncode, done.stderr) == (0, "")
-
-
 def test_systemd_accepts_the_unit(config: Path, otp_main: Command, tmp_path: Path) -> None:
     done = otp_main("install-service", str(tmp_path / ODD_NAME), "--json")
     unit = config / "systemd" / "user" / "shop.service"
@@ -71,7 +56,7 @@ def test_systemd_accepts_the_unit(config: Path, otp_main: Command, tmp_path: Pat
     assert "TimeoutStopSec=30\n" in text
     assert "\nOOMPolicy=continue\n" in text
     assert f'Environment="PATH={Path(sys.executable).parent}:/usr/local/sbin:' in text
-    verify(unit, user=True)
+    verify_unit(unit, user=True)
 
 
 def test_systemd_accepts_a_unit_of_the_system(
@@ -83,7 +68,7 @@ def test_systemd_accepts_a_unit_of_the_system(
     unit = tmp_path / "shop.service"
     unit.write_text(otp_main(*words, str(tmp_path / ODD_NAME)).stdout)
     assert f"\nEnvironmentFile={tmp_path}/shop [[]1].env\n" in unit.read_text()  # it is a pattern
-    verify(unit, user=False)
+    verify_unit(unit, user=False)
 
 
 def test_only_units_of_otp_are_overwritten(config: Path, otp_main: Command, tmp_path: Path) -> None:
@@ -338,7 +323,7 @@ def test_a_unit_waits_for_its_volumes(
     assert wanted <= {*values(text, "RequiresMountsFor")} and "/dev/null" not in text
     assert [shlex.split(line)[1] for line in values(text, "ExecStartPre")] == ["/mnt/my disk"]
     (tmp_path / "shop.service").write_text(text)
-    verify(tmp_path / "shop.service", user=True)
+    verify_unit(tmp_path / "shop.service", user=True)
 
 
 @pytest.fixture
@@ -371,7 +356,7 @@ def test_an_optional_volume_is_not_required(install_with_volumes, tmp_path: Path
         units = r"mnt-my\x2dnas.mount mnt-my\x2dnas-old.mount"
         assert (units in values(done.stdout, key)) == bool(kind)
     (tmp_path / "shop.service").write_text(done.stdout)
-    verify(tmp_path / "shop.service", user=not kind)
+    verify_unit(tmp_path / "shop.service", user=not kind)
 
 
 def test_only_a_volume_of_the_children_can_be_optional(install_with_volumes, tmp_path) -> None:

@@ -26,8 +26,8 @@ from ballot.server.folder import open_folder
 from ballot.server.options import ServerOptions, code_of
 from ballot.server.service import server_unit
 from otp.client import systemd_unit
-from tests.otp.cli.test_service import verify
 from tests.support.ports import ports_in_a_row
+from tests.support.systemd_units import verify_unit
 from tests.system.elections.clusters import Done, ballot
 from tests.system.server.servers import two_ports
 
@@ -279,7 +279,7 @@ def test_systemd_accepts_the_unit(run: Serve, folder, tmp_path, system: bool) ->
     unit = tmp_path / "ballot.service"
     unit.write_text(server_unit(folder, load_node(folder / "node.yaml"), system=system).text())
     assert f"\nRequiresMountsFor={folder}/" in unit.read_text()
-    verify(unit, user=not system)
+    verify_unit(unit, user=not system)
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
