@@ -47,10 +47,12 @@ def file_fields() -> Surface:
 
 def routes() -> Surface:
     """Includes the routes that the OpenAPI description leaves out."""
+    values = [value for module in _modules() for value in vars(module).values()]
+    # Each site makes this route for its own folders. Earlier releases have no such function.
+    values += [module.disk_route() for module in _modules() if "disk_route" in vars(module)]
     return {
         (re.sub(r"{(\w+):\w+}", r"{\1}", path), str(method)): {}
-        for module in _modules()
-        for handler in vars(module).values()
+        for handler in values
         if isinstance(handler, HTTPRouteHandler)
         for path in handler.paths
         for method in handler.http_methods

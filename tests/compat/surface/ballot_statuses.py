@@ -6,6 +6,7 @@ The keys of a refusal are collected too. ballot_outputs.py has those of the othe
 import json
 import os
 import resource
+import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -252,7 +253,7 @@ def _officer(server: Server, name: str) -> Browser:
 
 
 def _other_requests(site: Site) -> None:
-    for path in ("/api/community", "/api/elections", "/api/events", "/health"):
+    for path in ("/api/community", "/api/elections", "/api/events", "/health", "/health/disk"):
         site.keep(f"GET {path}", "all is well", site.ask(path))
     site.keep("GET /api/events", "no such election", site.ask("/api/events?key=a/none"))
 
@@ -298,6 +299,9 @@ def _without_elections(server: Server) -> Surface:
         paths = site.paths("a/one") | {"/api/elections": "/api/elections"}
         for route, path in paths.items():
             site.keep(f"GET {route}", "no node answers", site.send(path))
+
+        shutil.rmtree(server.file.memory_dir)
+        site.keep("GET /health/disk", "ballots cannot be saved", site.send("/health/disk"))
     finally:
         interrupt(process)
     return site.found
