@@ -72,11 +72,13 @@ def load_election(
     seats: int | None = None,
     told: ReadOptions | None = None,
     confirm_defaults: bool = False,
+    confirm_columns: bool = False,
 ) -> Dataset:
     """Reads an election, with another method or number of seats if they are given.
 
     `told` is what a person has said about the file. With `confirm_defaults`, a default that decides
-    who wins in a table raises AmbiguousTable, instead of adding a note. Raises FileError.
+    who wins in a table raises AmbiguousTable, instead of adding a note. `confirm_columns` does the
+    same for a column with votes that is left out. Raises FileError.
     """
     withdrawn = told.withdrawn if told else ()
     if where.is_dir() or where.name == "election.json":
@@ -107,7 +109,12 @@ def load_election(
         from ballot.files.tables.table import load_table
 
         data = load_table(
-            where, method=method, seats=seats, told=told, confirm_defaults=confirm_defaults
+            where,
+            method=method,
+            seats=seats,
+            told=told,
+            confirm_defaults=confirm_defaults,
+            confirm_columns=confirm_columns,
         )
     return data if where.name.isprintable() else _with_known_letters(data)
 

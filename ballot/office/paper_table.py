@@ -27,8 +27,9 @@ from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
-from ballot.files.tables.ballots import EXPECTED, TableBallots, has_only
+from ballot.files.tables.ballots import EXPECTED, TableBallots
 from ballot.files.tables.headings import NOBODY, meaning_of, numbered, questions_and_names
+from ballot.files.tables.invalid_ballots import has_only, invalid_labels, with_invalid_ballots
 from ballot.files.tables.marked_columns import VOTES
 from ballot.files.tables.questions import AmbiguousTable, ReadOptions
 from ballot.files.tables.questions import told as with_answer
@@ -274,7 +275,7 @@ class _SealedReader:
         for doubt in reading.doubts:
             if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)
-        reading = self._with_invalid_ballots(reading)
+        reading = with_invalid_ballots(reading, self._invalid_labels())
         if reading.numbers == "candidate-numbers" and not _cannot_be_ranks(reading):
             reading = replace(reading, numbers="ranks")
         if reading.names:
@@ -292,24 +293,6 @@ class _SealedReader:
         names = {key(each.name): each.name for each in self._contest.candidates}
         names |= {word: cell for word, cell in cells.items() if word in words}
         return replace(reading, names=(*names.values(),))
-
-    def _with_invalid_ballots(self, reading: Reading) -> Reading:
-        """Adds the rows that say "Invalid" and were taken for a subheading or a signature."""
-        labels = self._invalid_labels()
-        rows = dict(zip(reading.sheet.lines, reading.sheet.rows, strict=True))
-        invalid = {
-            line
-            for line, row in rows.items()
-            if line > reading.heading
-            and has_only([row[j] for j in reading.columns if j < len(row)], labels)
-        }
-        if not invalid:
-            return reading
-
-        # The empty rows above a supposed signature were left out with it, but are blank ballots.
-        last = max(invalid)
-        out = {line for line in reading.out - invalid if line > last or any(rows.get(line, ()))}
-        return replace(reading, start=min(reading.start, *invalid), out=frozenset(out))
 
     def _with_all_ballots(self, reading: Reading) -> Reading:
         """Adds the rows with only candidates that were taken for headings or for a signature."""
@@ -350,11 +333,9 @@ class _SealedReader:
     # --- what is on them -----------------------------------------------------------------------
 
     def _invalid_labels(self) -> set[str]:
-        """Returns the words for an invalid ballot, except those that name a candidate."""
+        """Returns the words for an invalid ballot, including that of the vote's language."""
         labels = {label for label, id in self._labels.items() if id == "informal"}
-        if self._contest.method == "motion":
-            labels.discard("rejected")  # tellers may mean No
-        return labels - self._ids.keys()
+        return invalid_labels(self._contest.method, self._ids, labels)
 
     def _table(self, reading: Reading, told: ReadOptions) -> PaperTable:
         invalid = self._invalid_labels()

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from ballot.files.sheets.cells import key
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of
+from ballot.files.tables.invalid_ballots import INVALID_LABELS, LABEL_ENDINGS
 from ballot.i18n.language import current, language, say, speaking
 from ballot.i18n.numbers import whole_number
 from ballot.office.paper_ballots import NUMBER_CHARS_MAX, OTHERS
@@ -22,14 +23,10 @@ ROWS_MAX = 2_000
 """A table with more rows is taken for single ballots instead of totals."""
 SERIAL_HEADINGS = ("number", "num", "n")
 """Headings that mean a serial number if the column counts 1, 2, 3, and otherwise a total."""
-USUAL_LABELS = {
-    f"{word}{noun}": id
-    for id, words in (
-        ("blank", ("blank", "blanks", "abstain", "abstentions")),
-        ("informal", ("invalid", "informal", "spoilt", "spoiled", "rejected", "ungültig")),
-    )
-    for word in words
-    for noun in ("", " ballots", " papers", " votes")
+USUAL_LABELS = dict.fromkeys(INVALID_LABELS, "informal") | {
+    f"{word}{ending}": "blank"
+    for word in ("blank", "blanks", "abstain", "abstentions")
+    for ending in LABEL_ENDINGS
 }
 
 

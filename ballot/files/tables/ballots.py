@@ -39,6 +39,7 @@ from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
 from ballot.files.sheets.decimals import decimal_sign, parts_of
 from ballot.files.sheets.ranks import PlainRanks
 from ballot.files.tables.headings import NOBODY
+from ballot.files.tables.invalid_ballots import has_only
 from ballot.files.tables.machine_records import is_marked
 from ballot.files.tables.named_columns import split_answer
 from ballot.files.tables.overvotes import with_overvote
@@ -88,10 +89,12 @@ MOTION_ANSWERS = {"yes", "no", "abstain"}
 """The valid answers to a motion."""
 
 
-def has_only(cells: Sequence[str], labels: Set[str]) -> bool:
-    """Returns whether at least one cell has one of these labels, and all others are blank."""
-    filled = {key(cell) for cell in cells if kind_of(cell) != "blank"}
-    return bool(filled) and filled <= labels
+def listed_lines(lines: Sequence[int]) -> str:
+    """Returns a text such as "lines 3, 8", which is cut short if there are many."""
+    more = len(lines) - LINES_SHOWN_MAX
+    shown = ", ".join(map(str, lines[:LINES_SHOWN_MAX]))
+    shown += f" and {more} more" if more > 0 else ""
+    return f"line{'s' if len(lines) > 1 else ''} {shown}"
 
 
 class TableBallots:
@@ -670,10 +673,7 @@ class TableBallots:
             more = len(ignored) - COLUMNS_SHOWN_MAX
             parts.append(f"ignored: {shown}{f' and {more} more' if more > 0 else ''}")
         if others := self._other_lines():
-            more = len(others) - LINES_SHOWN_MAX
-            shown = ", ".join(map(str, others[:LINES_SHOWN_MAX]))
-            shown += f" and {more} more" if more > 0 else ""
-            parts.append(f"no ballots: line{'s' if len(others) > 1 else ''} {shown}")
+            parts.append(f"no ballots: {listed_lines(others)}")
         cells = {row[j] for _, row in reading.rows() for j in reading.columns}
         nothing = sorted(cell for cell in cells if cell and self._is_nothing(cell))
         if nothing:  # such as "*"

@@ -97,6 +97,11 @@ def meaning_of(heading: str) -> Meaning:
     return "unsure" if (counts or voter) and len(known) * 2 >= len(words) else ""
 
 
+def may_be_name(heading: str) -> bool:
+    """Returns whether a heading suggests nothing but a candidate, or is the answer "No"."""
+    return not meaning_of(heading) or key(heading) == "no"
+
+
 @lru_cache(10_000)
 def is_sum(text: str) -> bool:
     """Returns whether a cell or a heading says "Total" in some language, or "Members present"."""

@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import lru_cache
 
+from msgspec.structs import replace
+
 from ballot.election.validation import CANDIDATES_MAX
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number, rank_in_header
 from ballot.files.sheets.sheet import ENDS
@@ -16,11 +18,13 @@ from ballot.files.tables.headings import (
     is_check,
     is_code,
     is_sum,
+    may_be_name,
     meaning_of,
     numbered,
     questions_and_names,
     says_withdrawn,
 )
+from ballot.files.tables.invalid_ballots import has_only, invalid_labels
 from ballot.files.tables.questions import Answer, Doubt, Numbers, UnreadableTable, answer
 from ballot.files.tables.roles import FEW, SCORES, Body, Reading, SourceTable, mostly, whole
 
@@ -60,7 +64,8 @@ def read_marked(table: SourceTable) -> Reading | None:
     votes = [j for j in found if body.headings[j] and key(body.headings[j]) not in COUNT_HEADINGS]
     votes = [j for j in votes if not (meaning_of(body.headings[j]) and body.is_series(j))]
     if not table.told.shape and not table.sheet.is_turned and _is_turned(body, votes):
-        return read_marked(SourceTable(table.sheet.turned(), table.method, table.told))
+        turned = SourceTable(table.sheet.turned(), table.method, table.told)
+        return read_marked(without_invalid_labels(turned))
 
     # A form can have several questions, of which only one is counted.
     pairs = questions_and_names(body.headings)
@@ -108,27 +113,66 @@ def read_marked(table: SourceTable) -> Reading | None:
     stray = () if table.given else body.stray(columns, lambda cell: kind_of(cell) in VOTES)
     rows = [row for row, line in zip(body.rows, body.lines, strict=True) if line not in out]
 
+    unused = [] if question or table.given else _unused_columns(body, columns, totals)
     if not question and not _is_export(body):
         columns = sorted({*columns} - _other_columns(body, columns, rows))
         _ask_brackets(body, columns)
-    names = {j: pairs[j][1] for j in columns}
+    names = {j: pairs[j][1] or f"Column {j + 1}" for j in columns}
     gone = [*(j for j in withdrawn if j in names), *_said_to_be_gone(body, names)]
 
     known = {*map(key, names.values())}
     lines = [cells for row in rows if known.isdisjoint(map(key, cells := [row[j] for j in names]))]
     numbers, cost = numbers_mean(body, lines)
+    count = body.number_of_ballots({*columns, *totals, *other_votes}, out)
     return body.reading(
         "grid",
         columns,
         names=(*names.values(),),
         numbers=numbers,
-        count=body.number_of_ballots({*columns, *totals, *other_votes}, out),
+        count=count,
+        unused=tuple(j for j in unused if j != count),
         stray=stray,
         question=question if len(questions) > 1 or form.aside else "",
         withdrawn=tuple(names[j] for j in gone),
         out=out,
         cost=cost,
     )
+
+
+def without_invalid_labels(table: SourceTable) -> SourceTable:
+    """Returns a grid without the words that mark invalid ballots, or any other table as it is.
+
+    A column of crosses is mostly empty, so a few such words would make it look like one of text.
+    """
+    if table.told.shape not in (None, "grid") or table.told.words:
+        return table
+    body = table.body()
+    labels = invalid_labels(table.method, body.headings)
+    columns = [j for j in table.all if {*VOTES} & {*body.kinds[j]}]
+    columns = [j for j in columns if j in body.candidates or may_be_name(body.headings[j])]
+    rows = range(body.start, len(table.rows))
+    cells = [(i, j) for j in columns for i in rows if key(table.rows[i][j]) in labels]
+    if not cells:
+        return table
+
+    # Only a reading tells which cells of a line are the ballot, so we try one without the words.
+    trial = table.with_blanks(cells)
+    if {"mark", "no"} <= {*map(kind_of, body.headings)}:  # Yes and No would pass for votes
+        trial.told = replace(table.told, heading=table.lines[body.head])
+    try:
+        grid = read_marked(trial)
+    except UnreadableTable:
+        return table
+    if grid is None or len(grid.columns) < 2 or grid.sheet is not table.sheet:
+        return table
+    for _, row in grid.rows():
+        ballot = [row[j] for j in grid.columns]
+        if "text" in map(kind_of, ballot) and not has_only(ballot, labels):
+            return table  # beside votes or other words, "rejected" can mean something else
+
+    # A column with "ok" or "spoilt" beside crosses is the teller's verdict, and no candidate.
+    candidates = {*grid.columns} - {*_with_other_signs(trial.body(), grid.columns)}
+    return table.with_blanks((i, j) for i, j in cells if j in candidates)
 
 
 def check_width(columns: int) -> None:
@@ -432,6 +476,21 @@ def _other_columns(body: Body, columns: Sequence[int], rows: Sequence[Sequence[s
         elif says or is_odd or j in alien:
             body.ask_candidate(j)
     return others
+
+
+def _unused_columns(body: Body, columns: Sequence[int], totals: Sequence[int]) -> list[int]:
+    """Returns the columns beside those of the ballots for which no role is known."""
+    known = {*columns, *totals, *body.ignored}
+    signs = {_sign(cell) for j in columns for cell in body.columns[j]} - {""}
+    unused = []
+    for j in body.table.all:
+        if j in known or body.is_series(j):
+            continue
+        # Ward can be a candidate, but not if its marks also differ from all others.
+        marks = (_sign(cell) for cell in body.columns[j] if kind_of(cell) in VOTES)
+        if may_be_name(body.headings[j]) or not signs.isdisjoint(marks):
+            unused.append(j)
+    return unused
 
 
 def _lines_between(body: Body, columns: Sequence[int], out: frozenset[int]) -> set[int]:

@@ -408,7 +408,7 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
     if len(groups) > 1:
         names = [body.label(group[0]) for group in groups]
         groups = [groups[names.index(chosen_question(table, names))]]
-    if not groups:
+    if not any(groups):
         return []
 
     columns = in_rank_order(body, [*groups[0], *_skipped_ranks(body, groups[0])])

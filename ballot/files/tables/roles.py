@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
+from copy import copy
 from functools import lru_cache
 from itertools import groupby, pairwise
 from typing import Any
@@ -64,6 +65,7 @@ class Reading(msgspec.Struct, frozen=True):
     - count, person: the columns that say how many ballots a line stands for, and who has answered
     - earlier: the lines of people who have answered again later, if they do not count
     - stray: columns without a heading that have some votes, which are errors
+    - unused: other columns that have no known role, and so may belong to candidates
     - separator: stands between several names in one cell
     - question, contest: the one of several that counts; the column that names it in a long table
     - withdrawn: candidates whose column is ignored; later ranks move up
@@ -93,6 +95,7 @@ class Reading(msgspec.Struct, frozen=True):
     doubts: tuple[Doubt, ...] = ()
     ranks: tuple[int, ...] = ()
     has_two_readings: bool = False
+    unused: tuple[int, ...] = ()
 
     def label(self, j: int) -> str:
         """Returns how `--read` names a column: by its heading, or else by its number."""
@@ -154,6 +157,18 @@ class SourceTable:
             head = self.lines.index(told.heading)
         headed = [] if told.heading == 0 else self.rows[head:]
         self.form = FormColumns(headed, told.question or "", self.given)
+
+    def with_blanks(self, cells: Iterable[tuple[int, int]]) -> SourceTable:
+        """Returns a copy in which these cells, given by row and column, are empty."""
+        table = copy(self)
+        table.rows = [[*row] for row in self.rows]
+        table.columns = [[*column] for column in self.columns]
+        table.kinds = [[*kinds] for kinds in self.kinds]
+        for i, j in cells:
+            table.rows[i][j] = ""
+            table.columns[j][i] = ""
+            table.kinds[j][i] = "blank"
+        return table
 
     def _first_wide_row(self) -> int:
         filled = [sum(map(bool, row)) for row in self.rows[:HEAD_ROWS_MAX]]

@@ -11,7 +11,14 @@ from itertools import product
 from msgspec.structs import replace
 
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
-from ballot.files.tables.headings import NOBODY, meaning_of, numbered, questions_and_names
+from ballot.files.tables.headings import (
+    NOBODY,
+    may_be_name,
+    meaning_of,
+    numbered,
+    questions_and_names,
+)
+from ballot.files.tables.invalid_ballots import has_only, invalid_labels
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, VOTES, chosen_question, numbers_mean
 from ballot.files.tables.questions import Answer, Shape, UnreadableTable, answer
 from ballot.files.tables.roles import (
@@ -187,7 +194,11 @@ def _can_have_words(body: Body, reading: Reading | None) -> bool:
 
     columns, beside = _word_columns(body), []
     if reading:  # further columns with the same marks belong to the ballots
-        columns = {j: [key(row[j]) for _, row in reading.rows()] for j in columns}
+        rows = [row for _, row in reading.rows()]
+        if reading.shape == "grid":
+            labels = invalid_labels(body.table.method, reading.names)
+            rows = [row for row in rows if not has_only([row[j] for j in reading.columns], labels)]
+        columns = {j: [key(row[j]) for row in rows] for j in columns}
         marks = {w for j in reading.columns for w in columns.get(j, ()) if kind_of(w) == "mark"}
         others = (
             j for j in columns if j not in reading.columns and not meaning_of(body.headings[j])
@@ -262,14 +273,10 @@ def _vote_columns(body: Body) -> list[int]:
     return body.table.given or [j for j in columns if not body.is_total(j, columns)]
 
 
-def _is_name(heading: str) -> bool:
-    return not meaning_of(heading) or key(heading) == "no"
-
-
 def _can_have_places(body: Body, reading: Reading | None) -> bool:
     """Returns whether the lines may be polling stations: several columns have high numbers, and no
     others have marks."""
-    columns = [j for j in _vote_columns(body) if _is_name(body.headings[j])]
+    columns = [j for j in _vote_columns(body) if may_be_name(body.headings[j])]
     highest = max((whole(cell) or 0 for j in columns for cell in body.columns[j]), default=0)
     if body.table.kind == "s":  # somebody usually gives the best score
         return len(columns) > 1 and SCORES[1] < highest != SCORES[-1] and "text" in body.kinds[0]
@@ -295,7 +302,7 @@ def read_places(table: SourceTable) -> Reading | None:
         is_largest = (
             not is_motion and len(columns) > 2 and all(2 * n >= total for n, total in lines)
         )
-        if is_largest or not _is_name(body.headings[j]):
+        if is_largest or not may_be_name(body.headings[j]):
             body.ask_candidate(j)
 
     out = body.end(columns, None, lambda cell: whole(cell) is not None)

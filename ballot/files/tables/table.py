@@ -38,8 +38,14 @@ from ballot.files.tables.clear_headings import (
 )
 from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
+from ballot.files.tables.invalid_ballots import invalid_labels, subheadings, with_invalid_ballots
 from ballot.files.tables.machine_records import read_record
-from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, read_marked, read_only_headings
+from ballot.files.tables.marked_columns import (
+    TURNED_ROWS_MAX,
+    read_marked,
+    read_only_headings,
+    without_invalid_labels,
+)
 from ballot.files.tables.named_columns import (
     about_several_names,
     are_surnames,
@@ -47,6 +53,12 @@ from ballot.files.tables.named_columns import (
     read_long,
     read_named,
     read_names,
+)
+from ballot.files.tables.omitted_columns import (
+    Omitted,
+    omitted_columns,
+    together,
+    with_unused_crosses,
 )
 from ballot.files.tables.overvotes import (
     ABOUT_EXTRA_CHOICES,
@@ -83,6 +95,7 @@ from ballot.files.tables.shapes import (
 )
 from ballot.files.tables.unexplained import about_unexplained, unexplained_lines
 from ballot.files.tables.voters import about_repeats, notes_about_voters, with_voters
+from ballot.i18n.numbers import listing
 
 READINGS_MAX = 32
 """The most alternative readings that are counted. Those closest to the likeliest come first."""
@@ -126,17 +139,21 @@ def load_table(
     seats: int | None = None,
     told: ReadOptions | None = None,
     confirm_defaults: bool = False,
+    confirm_columns: bool = False,
 ) -> Dataset:
     """Reads a table. Raises FileError, or AmbiguousTable if others win in another reading.
 
     Without a `method`, several seats are filled by Scottish STV, and one seat by IRV. `told` is
     what a person has said about the table. The `reading` of the dataset says how it was read.
     `confirm_defaults`: a default that decides who wins is a question, instead of a note.
+    `confirm_columns`: so is a column with votes that is left out, if it changes the winners.
     """
     seats, told = seats or 1, told or ReadOptions()
     reader = _TableFile(file, method or usual_method(seats), seats, told)
     try:
-        return reader.settled(told, confirm_defaults=confirm_defaults)
+        return reader.settled(
+            told, confirm_defaults=confirm_defaults, confirm_columns=confirm_columns
+        )
     except AmbiguousTable as question:
         doubt = question.doubt
         if len(doubt.answers) > READINGS_MAX:
@@ -155,7 +172,9 @@ class _TableFile:
         sheets = read_sheets(file, expected, self._notes)
         self._sheets = [without_comments(sheet, told) for sheet in sheets if sheet.end]
 
-    def settled(self, told: ReadOptions, *, confirm_defaults: bool) -> Dataset:
+    def settled(
+        self, told: ReadOptions, *, confirm_defaults: bool, confirm_columns: bool = False
+    ) -> Dataset:
         """Returns the election, with notes on how it was read. Raises FileError, or AmbiguousTable
         if another reading has other winners."""
         reading = self._reading(told)
@@ -178,6 +197,11 @@ class _TableFile:
             ):
                 raise AmbiguousTable(self._file, about_unexplained(reading, problem))
             implied.append(f"{problem} The result may be wrong; check how the file was read.")
+
+        for omitted, outcome in self._decisive_columns(data, reading, told):
+            if confirm_columns:
+                raise AmbiguousTable(self._file, omitted.doubt())
+            implied.append(omitted.note(outcome))
 
         if doubts:
             winners = _winners(data)
@@ -219,6 +243,49 @@ class _TableFile:
 
         data = msgspec.structs.replace(data, notes=tuple(notes))
         return TableDataset(**msgspec.structs.asdict(data), reading=reading)
+
+    def _decisive_columns(
+        self, data: Dataset, reading: Reading, told: ReadOptions
+    ) -> list[tuple[Omitted, str]]:
+        """Returns the columns with votes whose omission changes the winners, and who would win."""
+        labels = _labels(reading, self._method)
+        columns = [*omitted_columns(reading, KIND_OF_METHOD[self._method], labels)]
+        found = [
+            (column, outcome)
+            for column in columns[:READINGS_MAX]
+            if (outcome := self._outcome_with(column, data, reading, told))
+        ]
+        if not found and len(columns) > 1:
+            all_columns = together(columns)
+            if outcome := self._outcome_with(all_columns, data, reading, told):
+                found.append((all_columns, outcome))
+        return found
+
+    def _outcome_with(
+        self, omitted: Omitted, data: Dataset, reading: Reading, told: ReadOptions
+    ) -> str:
+        """Returns who would win with these columns, or an empty text if they change nothing."""
+        other = with_answer(omitted.as_candidates().read, told)
+        if not reading.sheet.is_turned:  # a further column must not put the layout in doubt
+            other = msgspec.structs.replace(other, shape="grid", heading=reading.heading)
+        fewer_lines = msgspec.structs.replace(reading, out=reading.out | omitted.lines)
+        try:
+            wider = _likeliest(self._file, self._sheets, self._method, other, self._seats)
+            with_columns = self._ballots(with_voters(wider, other), other).dataset(())
+            without = self._ballots(fewer_lines, told).dataset(())
+        except FileError:
+            return "the winners may differ"
+
+        # The loss of the faulty lines can change the winners too, but that is not the question.
+        possible = _possible_winners(with_columns)
+        if possible in (_possible_winners(data), _possible_winners(without)):
+            return ""
+        winners = counted(with_columns).winners
+        if len(possible) > len(winners):
+            candidates = with_columns.definition.contest.candidates
+            tied = [repr(each.name) for each in candidates if key(each.id) in possible]
+            return f"a lot would decide, and {listing(tied)} could win"
+        return f"{listing([*map(repr, winners)]) if winners else 'nobody'} would win"
 
     def _about_numbered_columns(self, reading: Reading, told: ReadOptions) -> Iterator[str]:
         """Yields a note with the other meaning of headings such as "North 2", and its winners.
@@ -394,10 +461,23 @@ class _TableFile:
         for doubt in reading.doubts:
             if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)
+        if labels := _labels(reading, self._method):
+            reading = with_invalid_ballots(
+                reading, labels, {*told.no_ballots, *subheadings(reading, labels)}
+            )
         return with_voters(reading, told)
 
     def _ballots(self, reading: Reading, told: ReadOptions) -> TableBallots:
-        return TableBallots(self._file, reading, self._method, self._seats, told)
+        labels = _labels(reading, self._method)
+        return TableBallots(
+            self._file, reading, self._method, self._seats, told, invalid_labels=labels
+        )
+
+
+def _labels(reading: Reading, method: str) -> set[str]:
+    """Returns the words for an invalid ballot. Unless the headings list all candidates, there are
+    none, since "Rejected" can then be an option."""
+    return invalid_labels(method, reading.names) if reading.shape == "grid" else set()
 
 
 def _open_doubts(reading: Reading) -> list[Doubt]:
@@ -493,7 +573,10 @@ def first_ballots(data: Dataset, told: ReadOptions, number: int) -> list[tuple[i
     contest, reading = data.definition.contest, reading_of(data)
     if reading is None:
         return []
-    ballots = TableBallots(data.path, reading, contest.method, contest.seats, told)
+    labels = _labels(reading, contest.method)
+    ballots = TableBallots(
+        data.path, reading, contest.method, contest.seats, told, invalid_labels=labels
+    )
     return ballots.first(number, [candidate.id for candidate in contest.candidates])
 
 
@@ -627,6 +710,7 @@ def _read(table: SourceTable) -> Reading | None:
     if record := read_record(table):
         return record
 
+    table = without_invalid_labels(table)
     reading = None
     try:
         reading = _of_shape(table)
@@ -728,7 +812,9 @@ def _of_shape(table: SourceTable) -> Reading | None:
     names = read_names(table, is_tally=is_weak) if table.kind != "s" else None
     if unclear and (not names or _has_only_answers(table, names)):
         raise unclear
-    return names if names and (marked is None or names.cost < COST_MAX) else marked
+    if names and (marked is None or names.cost < COST_MAX):
+        return with_unused_crosses(table, names)
+    return marked
 
 
 def _has_only_answers(table: SourceTable, reading: Reading) -> bool:

@@ -110,3 +110,16 @@ def test_json_keeps_a_default_that_people_are_asked_about(folder: Path) -> None:
     asked = in_shell(folder, "ballot count a.csv")
     assert asked.returncode == 2 and "ballot count a.csv --read last" in asked.stderr
     assert json.loads(in_shell(folder, "ballot count a.csv --json").stdout)["winners"] == ["Ida"]
+
+
+@pytest.mark.long
+def test_an_omitted_column_is_a_question_only_on_a_terminal(folder: Path) -> None:
+    (folder / "my votes.csv").write_text("Ann,Ben,Cy\n1,,\n" + "torn,,\n1,,\n,1,\n" * 2 + ",,1\n")
+    code, shown = on_terminal(folder, b"2", "--method", "plurality")
+    assert code == 0 and "Ann won" in shown
+
+    code, shown = on_terminal(folder, b"", "--method", "plurality", "--json")
+    assert code == 0 and "'Ann' would win" in json.loads(shown)["notes"][0]
+
+    done = in_shell(folder, "ballot count 'my votes.csv' --method plurality")
+    assert done.returncode == 0 and "Ben won" in done.stdout and "'Ann' would win" in done.stdout

@@ -69,6 +69,14 @@ def test_a_question_has_a_button_for_each_answer_and_the_table_beside_it(page):
 
 
 @pytest.mark.long
+def test_words_in_a_column_of_votes_are_invalid_ballots_or_get_a_note(page):
+    table = "Ann,Ben,Cy\n1,,\n" + "spoilt,,\n1,,\n,1,\n" * 2 + ",,1\n"
+    assert "Ann wins" in answer_to(page, table, method="plurality")
+    text = answer_to(page, table.replace("spoilt", "torn"), method="plurality")
+    assert "Ben wins" in text and "'Ann' would win" in text
+
+
+@pytest.mark.long
 def test_shape_columns_and_words_can_be_told(page):
     table = "Name,Ann,Ben,Guest\nJo,Good,Bad,Good\nAl,Good,Good,Good\nMo,Bad,Bad,Good\n"
     assert '<option value="shape=words">' in answer_to(page, table, method="approval")
