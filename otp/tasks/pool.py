@@ -55,7 +55,17 @@ _TTL = ttl_ms(TASK_SECONDS_MAX)
 class _Link:
     """A connection to one worker, with its unanswered calls by number."""
 
-    __slots__ = ("calls", "claims", "closed_at", "frames", "lane", "load", "path", "unsent")
+    __slots__ = (
+        "calls",
+        "claims",
+        "closed_at",
+        "frames",
+        "is_killed",
+        "lane",
+        "load",
+        "path",
+        "unsent",
+    )
 
     def __init__(self, path: str, run_dir: str, logs: str) -> None:
         """Connects to the process. Raises OtpError and OSError."""
@@ -72,6 +82,7 @@ class _Link:
         self.load = 0  # the place in `OwnPoolThread._by_load`
         self.unsent: list[int] = []
         self.closed_at = 0.0
+        self.is_killed = False
 
     def add(self, number: int, call: PoolCall) -> None:
         """Queues a call. Raises ValueError if it is too large."""
@@ -161,7 +172,10 @@ class OwnPoolThread(PoolThread):
         if self._control is None:
             return
         for link in list(self._links.values()):
-            if any(map(is_wanted, link.calls.values())):
+            # Only the last call can be running. The others have ended, with results still unread.
+            if link.calls and is_wanted(next(reversed(link.calls.values()))):
+                link.is_killed = True
+                self._moved(link)
                 with suppress(OtpError):  # it has just exited, or the node has
                     self._control.ask(KillProcess(link.lane.pid, signal.SIGKILL))
         self._read_reports(self._control)  # those that came before the reply
@@ -315,7 +329,8 @@ class OwnPoolThread(PoolThread):
     def _moved(self, link: _Link) -> None:
         """The number of a link's calls has changed."""
         del self._by_load[link.load][link]
-        link.load = len(link.calls)
+        # A killed process counts as full: its last result may arrive before the signal hits it.
+        link.load = ITEMS_SENT_MAX if link.is_killed else len(link.calls)
         self._by_load[link.load][link] = None
 
     def _take_over(self) -> None:
