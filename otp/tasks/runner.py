@@ -281,7 +281,10 @@ class PoolRunner(Runner):
         try:
             setup = script_run.run()
         except Unguarded as stop:
-            self._refusal = _encode_error(script_run.missing_guard(stop))
+            refusal = script_run.missing_guard(stop)
+            # The program may never read its results. One write keeps the workers' lines apart.
+            print(f"{refusal}\n", end="", file=sys.stderr, flush=True)
+            self._refusal = _encode_error(refusal)
             return None
         except Exception as error:
             process_end.end_fork(error)

@@ -138,7 +138,7 @@ except Exception as error:
     line = len(SCRIPT.splitlines()) + 4
     assert done.stdout.count("\n") == 1
     assert f"(line {line} of {tmp_path}/job.py) calls an executor in each worker" in done.stdout
-    assert done.stderr == ""
+    assert done.stderr == done.stdout  # for a program that never reads its results
     assert runs_in(tmp_path) == ["__main__", "__mp_main__"]
 
 
