@@ -36,10 +36,10 @@ from otp.core.reactor import Reactor
 from otp.core.reports import ChildStarted, LoggedReasons, Report, report_text
 from otp.core.requests import Condition, UnfinishedLine
 from otp.core.system.safe_paths import make_folders
-from otp.core.tree import LogConfig, WireChild, WireSupervisor
+from otp.core.tree import LOG_STOP_SECONDS_MAX, LogConfig, WireChild, WireSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
 from otp.telemetry.log_files import made_folder
-from otp.telemetry.log_format import format_report
+from otp.telemetry.log_format import LINES_LOST, format_report
 from otp.telemetry.stream import NonBlockingStream
 
 LOGGER_BYTES_MAX = 8 * 1024 * 1024
@@ -123,6 +123,7 @@ class LoggerManager:
         self._waiting: deque[LogReport] = deque()
         self.dropped = DroppedLines()
         self.stalled_folder = ""
+        self._has_extended_stop = False
         self._serial = 0
         self._crashed_on = (0, 0)  # the report that the last logger did not finish, and how often
 
@@ -145,6 +146,7 @@ class LoggerManager:
             if report.line:
                 self._write(report.line)
         self._waiting.clear()
+        self._report_lost_buffer()
         self._stderr.finish(FLUSH_SECONDS_MAX)
         for captured in self._captured.values():
             captured.close()
@@ -200,6 +202,8 @@ class LoggerManager:
                     self._report_problem(text)
                 case DiskStalled(folder):
                     self.stalled_folder = folder
+                    if folder:
+                        self._extend_stop()
                 case LinesDropped():
                     self.dropped.add(message, time.monotonic())
                 case LineMatched(serial, is_unfinished=is_unfinished):
@@ -215,6 +219,22 @@ class LoggerManager:
                 case _:
                     return False
         return True
+
+    def _extend_stop(self) -> None:
+        """Gives a stopping logger time for the disk. One that hangs for another cause gets none."""
+        process = self._process
+        if process is None or not process.stopping or self._logs.on_stall != "wait":
+            return
+        is_over = process.is_killed or process.wait_status is not None
+        if not (is_over or self._has_extended_stop):
+            self._has_extended_stop = True
+            self._spawner.stop(process, LOG_STOP_SECONDS_MAX)
+
+    def _report_lost_buffer(self) -> None:
+        """Speaks for a logger that was killed while it waited for the disk."""
+        if self.stalled_folder:
+            self.stalled_folder = ""
+            self._write(LINES_LOST)
 
     def _abandon_exited(self, problem: str) -> None:
         """The message that was lost may have been an `OutputRead`."""
@@ -293,7 +313,7 @@ class LoggerManager:
         """The logger reads the rest of the output."""
         if process.spec.kind == "logger":
             self._process = None
-            self.stalled_folder = ""
+            self._report_lost_buffer()
             self._drop_harmful_report()
         captured = self._captured.get(process.serial)
         if captured is None:

@@ -34,7 +34,7 @@ PAUSE_SECONDS_MAX = 60.0
 MAILROOM_SHUTDOWN_SECONDS = 1.0
 """The time for a stopping mailroom to deliver its last messages."""
 LOGGER_SHUTDOWN_SECONDS = 3.0
-"""The time for a stopping logger to write what it has read."""
+"""The time for a stopping logger to write what it has read. `LoggerManager` can extend it."""
 
 _MODULES = {
     "mailroom": "otp.mailroom.mailroom",

@@ -12,6 +12,8 @@ import msgspec
 
 from otp.core.reports import Report, report_text
 
+LINES_LOST = "otp: the last log lines are lost: the disk is too slow"
+
 Stream = Literal["stdout", "stderr", "report"]
 """The source of a line. A "report" is a line of the node about a child."""
 PATH_CHARS_MAX = 30

@@ -23,6 +23,8 @@ BUFFER_BYTES_MAX = 2 * BUFFER_BYTES
 """Reports, and the last lines of programs, cannot wait. Beyond this, the logger itself does."""
 TASK_BYTES = 512
 """The bytes that a task adds to the buffer, apart from its lines."""
+BLOCK_SECONDS = 1.0
+"""A blocked logger tells the node after this time, well within its time for a shutdown."""
 
 Task = Callable[[], object]
 
@@ -101,7 +103,7 @@ class LogWriter:
     def run(self, path: str, task: Task) -> None:
         """Queues any other work on the file of a path."""
         while self._bytes >= BUFFER_BYTES_MAX:
-            self._wait(STALL_SECONDS)
+            self._block(BLOCK_SECONDS)
         self._blocks.pop(path, None)
         self._queued.append((path, task))
         self._queued_bytes += TASK_BYTES
@@ -112,8 +114,14 @@ class LogWriter:
         """Writes the buffer before the logger exits. Returns False if the time has run out."""
         deadline = self._reactor.now() + seconds
         while self._bytes and (left := deadline - self._reactor.now()) > 0:
-            self._wait(left)
+            self._block(min(left, BLOCK_SECONDS))
         return not self._bytes
+
+    def _block(self, seconds: float) -> None:
+        """Waits while no timer can run. The node must hear why, or it kills a stopping logger."""
+        self._wait(seconds)
+        if self._batch:
+            self._stalled()
 
     def _drop(self, lines: bytes) -> None:
         if not self._dropped:

@@ -46,7 +46,7 @@ from otp.core.frames import (
 )
 from otp.core.reactor import Descriptor, Reactor, Timer
 from otp.core.transport import NodeConnection
-from otp.core.tree import LogConfig, LogFormat
+from otp.core.tree import LOG_STOP_SECONDS_MAX, LogConfig, LogFormat
 from otp.telemetry import log_unfinished
 from otp.telemetry.log_daemons import (
     SYSLOG_LINE_BYTES_MAX,
@@ -56,6 +56,7 @@ from otp.telemetry.log_daemons import (
 )
 from otp.telemetry.log_files import PATHS_MAX, LogFiles
 from otp.telemetry.log_format import (
+    LINES_LOST,
     Prefixes,
     Stream,
     as_json,
@@ -157,7 +158,7 @@ A process outside the child's tree may have the pipe and write forever."""
 EXIT_SECONDS_MAX = 2.0
 """Timeout for writing the last output to a slow reader of stdout, when the logger exits."""
 DISK_EXIT_SECONDS_MAX = 2.5
-"""The same for a slow disk. The node kills a logger that takes longer than three seconds."""
+"""The same for a slow disk, with `on_stall: drop`. The node kills the logger after 3 seconds."""
 
 OWN_PATH = "otp/logger"
 
@@ -228,8 +229,11 @@ class Logger:
         for pipes in list(self._pipes.values()):
             for pipe in pipes:
                 self._read_rest(pipe)
-        if not self._writer.finish(DISK_EXIT_SECONDS_MAX):
-            self._stderr.write(b"otp: the last log lines are lost: the disk is too slow\n")
+        seconds = DISK_EXIT_SECONDS_MAX if self._writer.drops else LOG_STOP_SECONDS_MAX
+        if not self._writer.finish(seconds):
+            self._stderr.write(f"{LINES_LOST}\n".encode())
+            self._stderr.flush()  # the node may kill us while we wait for stdout
+            self._send_news(DiskStalled(""))  # or the node would repeat that line
         self._node.flush()
         if self._daemon is not None:
             self._daemon.finish(EXIT_SECONDS_MAX)
@@ -288,8 +292,11 @@ class Logger:
         return LogStore(files, self._reactor.now, lambda text: news.append(LoggerProblem(text)))
 
     def _send_news(self, message: Control) -> None:
-        if self._reports_stalls or not isinstance(message, DiskStalled):
+        if not isinstance(message, DiskStalled):
             self._node.send(message)
+        elif self._reports_stalls:
+            self._node.send(message)
+            self._node.flush()  # the writer may be blocking the event loop
 
     def _log_report(self, report: LogReport) -> None:
         """Logs a report of the node after the output of the child that it is about.
