@@ -32,7 +32,7 @@ from otp.client.control_connection import CONTROL_SECONDS_MAX, cancelled
 from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
-from otp.client.start import StartedNode, launch
+from otp.client.start import DEFAULT_LOG, StartedNode, launch
 from otp.core.messages import NODE, Address, ClassInsteadOfMessage, Pid, Request
 from otp.core.reports import Report
 from otp.core.requests import ChildInfo, KeysOf, Lookup, Members, Nodes, WhichGroups, whereis
@@ -540,14 +540,17 @@ async def connect(
 
 
 @asynccontextmanager
-async def start(tree: Supervisor, *, log: str = "none", **options: Any) -> AsyncIterator[AsyncNode]:
+async def start(
+    tree: Supervisor, *, log: str = DEFAULT_LOG, **options: Any
+) -> AsyncIterator[AsyncNode]:
     """Starts a node that runs this tree, and stops it at the end of the block::
 
         async with otp.aio.start(tree) as node:
             assert await node.call("counter", Add(5)) == 5
 
     `options` are `environ` and the fields of `NodeOptions`, such as `name`. `log` prints the node's
-    reports: "none", "text" or "json" on stderr, or "logging" for the logger "otp".
+    reports: "none", "text" or "json" on stderr, or "logging" for the logger "otp". If you omit
+    `log`, the node only warns of dropped casts.
 
     Raises SpecError for an invalid tree, and StartError if a child does not start. If the task is
     cancelled, the node stops as well.

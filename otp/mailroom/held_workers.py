@@ -183,9 +183,9 @@ class HeldWorkers:
             self._meters.queued(envelope, hold.order.series)
         if (failure := hold.messages.add(envelope, frame, self._outbox.now())) is None:
             hold.senders.add(envelope.frm)
-        elif envelope.kind == CALL:
-            self._fail(envelope, failure)
-        else:
+            return
+        self._fail(envelope, failure)
+        if envelope.kind != CALL:
             self._dropped[hold.order.display_path] += 1
 
     def _cancel(self, envelope: Envelope, frame: bytes) -> bool:

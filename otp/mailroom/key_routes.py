@@ -113,8 +113,8 @@ class KeyRoutes:
                     self._outbox.report(effect)
 
     def _refuse(self, table: KeyTable, envelope: Envelope, failure: Failure) -> None:
+        self._fail(envelope, failure)
         if envelope.kind == CALL:
-            self._fail(envelope, failure)
             return
         address = table.options.address
         earlier = self._dropped.get((address, failure.kind))

@@ -271,9 +271,8 @@ class SingletonRoutes:
             self._refuse(envelope, path, Failure("undecodable", NO_PICKLE))
 
     def _refuse(self, envelope: Envelope, path: str, failure: Failure) -> None:
-        if envelope.kind == CALL:
-            self._fail(envelope, failure)
-        else:
+        self._fail(envelope, failure)
+        if envelope.kind != CALL:
             self._dropped[path, "" if failure.kind == "overloaded" else failure.text] += 1
 
     # ------------------------------------------------------------ waiting
@@ -318,6 +317,7 @@ class SingletonRoutes:
             if queue.expired_casts:
                 text = f"no node has run it for {CAST_WAIT_SECONDS_MAX:g} s"
                 self._dropped[path, text] += queue.expired_casts
+                self._fail(Envelope(CAST, path, ""), Failure("noproc", path))  # one for them all
                 queue.expired_casts = 0
 
     def sweep(self, now: float) -> None:

@@ -1,0 +1,51 @@
+"""Workers that get more casts than they can handle."""
+
+import asyncio
+import time
+
+import otp
+from otp.worker import mailbox
+
+ROW = "x" * 12_000
+ROWS = 2500
+"""More than a queue holds."""
+
+
+class Writer(otp.Actor):
+    rows = 0
+
+    def put(self, row):
+        self.rows += 1
+        return self.rows
+
+    def work(self, seconds):
+        time.sleep(seconds)  # noqa: TID251 - slow work, not a wait for an event
+
+    def flood(self, to):
+        for _ in range(ROWS):
+            self.otp.ref(Writer, to).put.cast(ROW)
+
+
+class AsyncWriter(otp.Actor):
+    concurrency = 1
+
+    async def shrink_mailbox(self):
+        mailbox.MAILBOX_BYTES_MAX = len(ROW)
+
+    async def work(self, seconds):
+        await asyncio.sleep(seconds)  # noqa: TID251 - slow work, not a wait for an event
+
+    async def hang(self, row):
+        await asyncio.Event().wait()
+
+
+class Server(otp.GenServer):
+    def handle_cast(self, message: float) -> None:
+        time.sleep(message)  # noqa: TID251 - slow work, not a wait for an event
+
+
+class Saved(otp.Durable):
+    count: int = 0
+
+    def add(self) -> None:
+        self.count += 1

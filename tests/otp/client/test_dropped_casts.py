@@ -1,0 +1,144 @@
+"""A program under `otp.start` hears of its dropped casts, even if it exits right afterwards."""
+
+import asyncio
+import signal
+
+import pytest
+
+import otp
+import otp.aio
+from tests.otp.client.receivers import ROW, ROWS, AsyncWriter, Saved, Server, Writer
+from tests.otp.programs import SECONDS_MAX
+
+long = pytest.mark.long
+
+
+def tree(cls=Writer, **options):
+    return otp.Supervisor("etl", [otp.ChildSpec("writer", cls, **options)])
+
+
+def flood(node):
+    """Overfills the queue of the writer, which reads nothing."""
+    node.kill("writer", signal=signal.SIGSTOP)
+    for _ in range(ROWS):
+        node.ref(Writer, "writer").put.cast(ROW)
+    node.client.whereis("writer", timeout=SECONDS_MAX)  # the mailroom has routed them all
+
+
+def only_line(capfd):
+    [line] = capfd.readouterr().err.splitlines()
+    assert "use a call" in line
+    return line
+
+
+def test_a_full_queue_is_named_once(home, capfd):
+    with otp.start(tree(shutdown="brutal_kill")) as node:
+        flood(node)
+        with node.expect(otp.ChildStarted, "etl/writer", timeout=SECONDS_MAX):
+            node.kill("writer")
+        flood(node)
+    assert "etl/writer were dropped: it is overloaded" in only_line(capfd)
+
+
+@long
+def test_an_explicit_none_is_silent(home, capfd):
+    with otp.start(tree(shutdown="brutal_kill"), log="none") as node:
+        flood(node)
+    assert capfd.readouterr().err == ""
+
+
+@long
+@pytest.mark.parametrize("log", ["text", "logging"])
+def test_the_last_drops_are_reported(home, capfd, caplog, log):
+    with otp.start(tree(shutdown="brutal_kill"), log=log) as node:
+        flood(node)
+    lines = (capfd.readouterr().err + caplog.text).splitlines()
+    assert any("etl/writer" in line and "queue full" in line for line in lines)
+
+
+@long
+@pytest.mark.parametrize("options", [{}, {"log": "none"}])
+def test_asyncio_and_an_address_without_a_process(home, capfd, options):
+    async def main():
+        async with otp.aio.start(tree(), **options) as node:
+            for address in ("one", "two", "one", "<1.99@a>"):
+                await node.cast(address, 1)
+            await node.whereis("writer")
+
+    asyncio.run(main())
+    named = [line.split()[3] for line in capfd.readouterr().err.splitlines()]
+    assert named == ([] if options else ["one", "two"])
+
+
+@long
+def test_casts_between_actors_whose_output_is_captured(home, capfd):
+    children = [otp.ChildSpec(id, Writer, shutdown="brutal_kill") for id in ("writer", "reader")]
+    with otp.start(otp.Supervisor("etl", children), logs=otp.LogOptions(output="none")) as node:
+        node.kill("writer", signal=signal.SIGSTOP)
+        node.ref(Writer, "reader", timeout=SECONDS_MAX).flood("writer")
+    assert "etl/writer" in only_line(capfd)
+
+
+@long
+@pytest.mark.parametrize("options", [{}, {"log": "text"}])
+def test_too_many_keys(home, capfd, options):
+    with otp.start(otp.Supervisor("etl", [otp.PerKey("writer", Writer, max=1)]), **options) as node:
+        for key in "abc":
+            node.ref(Writer, "writer", key=key).put.cast("")
+        node.ref(Writer, "writer", key="a", timeout=SECONDS_MAX).put("")
+    assert "too many running keys" in (capfd.readouterr().err if options else only_line(capfd))
+
+
+@long
+def test_a_full_mailbox(home, capfd):
+    with otp.start(tree(AsyncWriter, shutdown="brutal_kill")) as node:
+        writer = node.ref(AsyncWriter, "writer", timeout=SECONDS_MAX)
+        writer.shrink_mailbox()
+        for _ in range(50):
+            writer.hang.cast(ROW)
+        with pytest.raises(otp.Overloaded):
+            writer.hang(ROW)
+        with pytest.raises(otp.Overloaded):  # by now, it has told the node
+            writer.hang(ROW)
+    assert "in its mailbox" in only_line(capfd)
+
+
+@long
+@pytest.mark.parametrize("cls", [Writer, AsyncWriter, Server])
+def test_casts_that_wait_at_the_stop(home, capfd, cls):
+    with otp.start(tree(cls, shutdown=SECONDS_MAX)) as node:
+        for _ in range(2000):
+            if cls is Server:
+                node.cast("writer", 0.05)
+            else:
+                node.ref(cls, "writer").work.cast(0.05)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+    assert "etl/writer were dropped: it exited" in only_line(capfd)
+
+
+@long
+def test_calls_at_intervals_lose_nothing(home, capfd):
+    with otp.start(tree()) as node:
+        writer = node.ref(Writer, "writer", timeout=SECONDS_MAX)
+        for number in range(ROWS):
+            (writer.put.cast if number % 100 else writer.put)(ROW)
+        assert writer.put(ROW) == ROWS + 1
+    assert capfd.readouterr().err == ""
+
+
+@long
+def test_the_own_casts_of_a_durable_child_are_no_loss(home, capfd, tmp_path):
+    with otp.start(tree(Saved, durable={"dir": str(tmp_path / "data")})) as node:
+        node.ref(Saved, "writer", key="a", timeout=SECONDS_MAX).add()
+    assert "dropped" not in capfd.readouterr().err
+
+
+@long
+def test_casts_that_a_durable_child_has_queued_at_the_stop(home, capfd, tmp_path):
+    with otp.start(tree(Saved, durable={"dir": str(tmp_path / "data"), "shards": 1})) as node:
+        node.kill("writer/0", signal=signal.SIGSTOP)
+        for _ in range(50):
+            node.ref(Saved, "writer", key="a").add.cast()
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+    [line] = [line for line in capfd.readouterr().err.splitlines() if "front" in line]
+    assert "were dropped" in line
