@@ -48,6 +48,8 @@ def _import(arguments: argparse.Namespace) -> int:
         keep_daemons(imported)
     except ValueError as error:
         raise OtpError(f"{file}: {error}") from None
+    except RecursionError:
+        raise OtpError(f"{file}: it is nested too deeply") from None
     _name(imported.root, _folder(file))
     yaml = to_yaml(imported.root)
     problems = _problems(yaml, imported.examples)

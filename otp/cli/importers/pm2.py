@@ -133,8 +133,6 @@ def read_json(text: str) -> Any:
             except ValueError:
                 pass
         raise ValueError(f"line {error.lineno}, column {error.colno}: {error.msg}") from None
-    except RecursionError:
-        raise ValueError("it is nested too deeply") from None
 
 
 class Project:

@@ -83,6 +83,21 @@ def test_import_errors(
     is_one_line(otp_main("import", *arguments.split()), code, message)
 
 
+def test_a_deeply_nested_file_is_refused(
+    otp_main: Command, project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (project / "ecosystem.json").write_text('{"apps":' + "[" * 500_000)
+    is_one_line(otp_main("import", "ecosystem.json"), 1, "nested too deeply")
+
+    # Aliases can nest YAML as deeply, but such a file takes seconds to parse.
+    def too_deep(*_: object) -> None:
+        raise RecursionError
+
+    monkeypatch.setattr("otp.cli.importers.process_compose.read", too_deep)
+    (project / "process-compose.yaml").write_text("processes:\n  web: {command: x}\n")
+    is_one_line(otp_main("import", "process-compose.yaml"), 1, "nested too deeply")
+
+
 @pytest.mark.parametrize(
     ("name", "text", "id"),
     [
