@@ -25,7 +25,7 @@ from otp.client.control.limits import (
 from otp.core.text import did_you_mean, parse_duration
 
 if TYPE_CHECKING:
-    from otp.client.control.own_node import Access
+    from otp.client.control.own_releases import Access
     from otp.client.control_connection import ControlConnection
 
     DeclaredAccess = Access | Callable[[argparse.Namespace], Access]
@@ -183,7 +183,7 @@ def check_access(arguments: argparse.Namespace, folder: str, access: Access) -> 
     """Applies `check_node` to this run directory, unless the user has chosen it. Returns a note."""
     if not is_guessed(arguments):
         return ""
-    from otp.client.control.own_node import check_node, project_file
+    from otp.client.control.own_releases import check_node, project_file
 
     files = getattr(arguments, "file", None) or "", project_file()
     return check_node(folder, access, files, release=getattr(arguments, "folder", None) or "")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from otp.client.control.own_node import Access, check_node, project_file
+from otp.client.control.own_releases import Access, check_node, project_file, require_own_node
 from otp.client.control_connection import ControlConnection
 from otp.client.finding import Successor, find_run_dir, own_run_dir, require_not_exited
 from otp.client.node import Node
@@ -77,7 +77,7 @@ class ConnectedNode(Node):
             return
         folder = control.run_dir
         if access == "interrupt":  # these also depend on the folder in which the program is now
-            check_node(folder, access, [project_file()])
+            require_own_node(control)
 
         if file or release:
             check_node(folder, "change", [file, self._project], release)

@@ -18,7 +18,7 @@ from otp.cli.command import connection_to
 from otp.cli.top import layout
 from otp.cli.top.layout import Action, State, press
 from otp.client.control.lifecycle import Lifecycle
-from otp.client.control.own_node import WrongNode
+from otp.client.control.own_releases import WrongNode
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.usage import ANSWER_SECONDS_MAX, Sampler, last_lines, sample
 from otp.core.errors import Disconnected, NotRunning, OtpError

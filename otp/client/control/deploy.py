@@ -12,7 +12,7 @@ import msgspec
 from otp.client.control.last_output import with_last_output
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.own_releases import require_own_link
+from otp.client.control.own_releases import require_own_link, require_own_node
 from otp.client.control.updates import (
     OLDER_NODE,
     OnProgress,
@@ -93,6 +93,8 @@ class Deployment:
         self._notes: list[str] = []
         self.request: Deploy | Rollback
         if is_rollback:
+            if is_guessed:  # a program that loaded 0.7.0 before an upgrade has not checked yet
+                require_own_node(control)
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
         from otp.client.control.release_tree import read_release_tree

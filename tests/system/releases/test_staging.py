@@ -18,7 +18,7 @@ import pytest
 import otp
 import otp.aio
 from otp.cli.main import main, parser
-from otp.client.control import own_node
+from otp.client.control import own_releases
 from otp.testing import eventually
 from tests.otp.cli.top.test_command import Terminal
 from tests.support.errors import raises
@@ -207,16 +207,16 @@ def test_a_checkout_reaches_the_deployed_node(staging, production, capsys):
     # A link further up belongs to something else.
     (staging.folder.parent / "current").symlink_to("notes")
     os.rename("supervisors.yaml", "app.yaml")
-    assert own_node.check_node(production.run_dir, "change", ["app.yaml"]) == ""
+    assert own_releases.check_node(production.run_dir, "change", ["app.yaml"]) == ""
 
 
 @pytest.mark.parametrize("root", ["blog", "${ROOT}"])
 def test_another_project_is_no_copy(staging, production, root):
     staging.tree(WEB, id=root)
     for access in ("read", "change"):
-        assert own_node.check_node(production.run_dir, access, ["supervisors.yaml"]) == ""
+        assert own_releases.check_node(production.run_dir, access, ["supervisors.yaml"]) == ""
     with raises(otp.OtpError, REFUSAL):
-        own_node.check_node(production.run_dir, "interrupt", ["supervisors.yaml"])
+        own_releases.check_node(production.run_dir, "interrupt", ["supervisors.yaml"])
 
 
 def test_copies_may_take_their_root_from_a_variable(staging, production, capsys):
@@ -238,14 +238,14 @@ def test_json_has_the_note_or_the_refusal(staging, capsys):
 
 
 def test_a_frozen_node_may_be_read_but_not_changed(staging, production, monkeypatch, capsys):
-    monkeypatch.setattr(own_node, "NOTE_SECONDS_MAX", 0.01)
-    monkeypatch.setattr(own_node, "ANSWER_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(own_releases, "NOTE_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(own_releases, "ANSWER_SECONDS_MAX", 0.01)
     monkeypatch.setattr("otp.client.only_node.ROOT_SECONDS_MAX", 0.01)
     node = psutil.Process(production.node.processes()[0].pid)
     node.suspend()
     try:
         eventually(lambda: node.status() == psutil.STATUS_STOPPED)
-        assert own_node.check_node(production.run_dir, "read", ["supervisors.yaml"]) == ""
+        assert own_releases.check_node(production.run_dir, "read", ["supervisors.yaml"]) == ""
         assert main(["deploy", "--json"]) == 1
     finally:
         node.resume()
