@@ -296,8 +296,9 @@ def test_own_folder(otp_start, tmp_path):
 """
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("variable", ["OTP_RUNS_DIR", "XDG_STATE_HOME"])
+@pytest.mark.parametrize(
+    "variable", ["OTP_RUNS_DIR", pytest.param("XDG_STATE_HOME", marks=pytest.mark.long)]
+)
 def test_each_test_has_its_own_state_folder(pytester, project, monkeypatch, variable):
     with tempfile.TemporaryDirectory() as real:  # short enough for sockets
         monkeypatch.delenv("OTP_RUNS_DIR", raising=False)
