@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence, Set
+from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 
 from msgspec.structs import replace
 
-from ballot.files.sheets.cells import key, kind_of
-from ballot.files.tables.roles import Reading
+from ballot.election.messages import BallotKind
+from ballot.files.sheets.cells import key, kind_of, number
+from ballot.files.tables.questions import Doubt, ReadOptions, answer
+from ballot.files.tables.roles import Reading, mostly
+from ballot.i18n.numbers import listing
 
 LABEL_ENDINGS = ("", " ballots", " papers", " votes")
 INVALID_LABELS = frozenset(
@@ -38,15 +41,60 @@ def has_only(cells: Sequence[str], labels: Set[str]) -> bool:
     return has_label
 
 
-def subheadings(reading: Reading, labels: Set[str]) -> set[int]:
-    """Returns the lines between the headings and the first ballot that have other text."""
-    return {
-        line
-        for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True)
-        if reading.heading < line < reading.start
-        and any(row)
-        and not has_only([row[j] for j in reading.columns if j < len(row)], labels)
-    }
+def verdict_columns(grid: Reading, kind: BallotKind, seats: int) -> Iterator[int]:
+    """Yields the column that alone says "Rejected", if it seems to tick off the other ballots."""
+    rows = [row for _, row in grid.rows()] if grid.shape == "grid" and kind != "r" else []
+    labelled = [j for j in grid.columns if any(key(row[j]) in INVALID_LABELS for row in rows)]
+    if len(labelled) != 1:
+        return
+
+    def is_chosen(cell: str) -> bool:
+        return kind_of(cell) == "mark" or bool(number(cell))
+
+    (j,) = labelled
+    beside = [row[j] for row in rows if any(is_chosen(row[i]) for i in grid.columns if i != j)]
+    has_one_choice = kind == "v" and seats == 1 and all((number(c) or 0) < 2 for c in beside)
+    if mostly(map(is_chosen, beside)) and (has_one_choice or len({*beside}) == 1):
+        yield j
+
+
+def about_verdict(label: str) -> Doubt:
+    """Returns the doubt about such a column that is counted, as everyone may like a candidate."""
+    answers = answer("yes", f"candidate={label}"), answer("no", f"ignore={label}")
+    return Doubt(f"Is {label!r} a candidate?", answers, is_implied=True, has_default=True)
+
+
+def about_invalid_options(names: Sequence[str], told: ReadOptions) -> Iterator[Doubt]:
+    """Yields a doubt if words such as "Spoiled" are counted as candidates, which may be right."""
+    words = [name for name in names if key(name) in INVALID_LABELS and name not in told.candidate]
+    is_proposal = len(names) <= 2 and [*map(key, words)] == ["rejected"]
+    if words and not is_proposal and not told.as_written:
+        no = answer("no, those are invalid ballots", *(f"withdrawn={word}" for word in words))
+        question = f"Can {listing([*map(repr, words)])} be elected?"
+        yield Doubt(question, (answer("yes", "as-written"), no), is_implied=True, has_default=True)
+
+
+def about_many_invalid(reading: Reading, labels: Set[str]) -> Iterator[str]:
+    """Yields a note if so many lines say "Invalid" that they can hide the layout of the others."""
+    invalid = [has_only([row[j] for j in reading.columns], labels) for _, row in reading.rows()]
+    if any(invalid) and 2 * sum(invalid) >= len(invalid):
+        yield (
+            "At least half of the lines were read as invalid ballots. If the lines are not "
+            "ballots, the result is wrong; specify the layout with --read shape=."
+        )
+
+
+def remarks(reading: Reading, labels: Set[str]) -> Iterator[int]:
+    """Yields the subheadings, and the lines that say "Invalid" but cannot be ballots."""
+    for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
+        if line <= reading.heading or not any(row):
+            continue
+        if has_only([row[j] for j in reading.columns if j < len(row)], labels):
+            filled = {j for j, cell in enumerate(row) if cell}
+            if filled & {*reading.stray} or reading.count not in (None, *filled):
+                yield line
+        elif line < reading.start:
+            yield line
 
 
 def with_invalid_ballots(
@@ -64,7 +112,7 @@ def with_invalid_ballots(
         and has_only([row[j] for j in reading.columns if j < len(row)], labels)
     }.difference(no_ballots)
     if not invalid:
-        return reading
+        return replace(reading, out=reading.out | {n for n in no_ballots if n >= reading.start})
 
     # The empty rows above a supposed signature were left out with it, but are blank ballots.
     last = max(invalid)

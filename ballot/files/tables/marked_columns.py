@@ -24,7 +24,7 @@ from ballot.files.tables.headings import (
     questions_and_names,
     says_withdrawn,
 )
-from ballot.files.tables.invalid_ballots import has_only, invalid_labels
+from ballot.files.tables.invalid_ballots import has_only, invalid_labels, verdict_columns
 from ballot.files.tables.questions import Answer, Doubt, Numbers, UnreadableTable, answer
 from ballot.files.tables.roles import FEW, SCORES, Body, Reading, SourceTable, mostly, whole
 
@@ -49,9 +49,7 @@ def read_marked(table: SourceTable) -> Reading | None:
 
     Raises UnreadableTable if the table has such columns, but several meanings.
     """
-    end = len(table.rows)
-    while end > len(table.rows) - ENDS and {*VOTES}.isdisjoint(k[end - 1] for k in table.kinds):
-        end -= 1  # a signature
+    end = _end_of_votes(table)
     form = table.form
     possible = form.columns or table.all
     found = sorted({*table.given, *(j for j in possible if _can_have_votes(table, j, end))})
@@ -122,7 +120,8 @@ def read_marked(table: SourceTable) -> Reading | None:
 
     known = {*map(key, names.values())}
     lines = [cells for row in rows if known.isdisjoint(map(key, cells := [row[j] for j in names]))]
-    numbers, cost = numbers_mean(body, lines)
+    labels = invalid_labels(table.method, names.values())
+    numbers, cost = numbers_mean(body, [cells for cells in lines if not has_only(cells, labels)])
     count = body.number_of_ballots({*columns, *totals, *other_votes}, out)
     return body.reading(
         "grid",
@@ -139,6 +138,14 @@ def read_marked(table: SourceTable) -> Reading | None:
     )
 
 
+def _end_of_votes(table: SourceTable) -> int:
+    """Returns the number of rows above a signature or other closing remarks."""
+    end, lowest = len(table.rows), max(0, len(table.rows) - ENDS)
+    while end > lowest and {*VOTES}.isdisjoint(k[end - 1] for k in table.kinds):
+        end -= 1
+    return end
+
+
 def without_invalid_labels(table: SourceTable) -> SourceTable:
     """Returns a grid without the words that mark invalid ballots, or any other table as it is.
 
@@ -150,7 +157,7 @@ def without_invalid_labels(table: SourceTable) -> SourceTable:
     labels = invalid_labels(table.method, body.headings)
     columns = [j for j in table.all if {*VOTES} & {*body.kinds[j]}]
     columns = [j for j in columns if j in body.candidates or may_be_name(body.headings[j])]
-    rows = range(body.start, len(table.rows))
+    rows = range(body.start, _end_of_votes(table))  # an emptied footer would hide a line of totals
     cells = [(i, j) for j in columns for i in rows if key(table.rows[i][j]) in labels]
     if not cells:
         return table
@@ -172,6 +179,7 @@ def without_invalid_labels(table: SourceTable) -> SourceTable:
 
     # A column with "ok" or "spoilt" beside crosses is the teller's verdict, and no candidate.
     candidates = {*grid.columns} - {*_with_other_signs(trial.body(), grid.columns)}
+    candidates -= {*verdict_columns(grid, table.kind, table.seats)} - body.candidates
     return table.with_blanks((i, j) for i, j in cells if j in candidates)
 
 

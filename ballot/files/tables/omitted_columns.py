@@ -17,7 +17,7 @@ from ballot.files.tables.ballots import listed_lines
 from ballot.files.tables.headings import may_be_name
 from ballot.files.tables.invalid_ballots import has_only
 from ballot.files.tables.questions import Answer, Doubt, answer
-from ballot.files.tables.roles import FEW, SCORES, Reading, SourceTable
+from ballot.files.tables.roles import FEW, SCORES, Reading, SourceTable, whole
 from ballot.i18n.numbers import listing
 
 
@@ -83,7 +83,7 @@ def with_unused_crosses(table: SourceTable, reading: Reading) -> Reading:
 
 
 def omitted_columns(reading: Reading, kind: BallotKind, invalid: Set[str]) -> Iterator[Omitted]:
-    """Yields each `unused` column in which at least half of the filled cells can be votes.
+    """Yields each `unused` column in which at least half of the entries or ballots are votes.
 
     `invalid` has the words for an invalid ballot, which speak neither for nor against a column.
     """
@@ -106,11 +106,15 @@ def omitted_columns(reading: Reading, kind: BallotKind, invalid: Set[str]) -> It
             return False
         return not has_only([row[i] for i in (j, *reading.columns) if i < len(row)], invalid)
 
+    def ballots(rows: Sequence[Sequence[str]]) -> int:
+        return sum(1 if reading.count is None else whole(row[reading.count]) or 1 for row in rows)
+
     for j in reading.unused:
         if not may_be_name(reading.headings[j]) and all(kind_of(row[j]) != "text" for row in rows):
             continue  # both its heading and its numbers say that it is no candidate
-        votes = sum(is_vote(row[j]) for row in rows)
-        if votes and votes >= sum(is_fault(row, j) for row in rows):
+        votes = [row for row in rows if is_vote(row[j])]
+        faults = [row for row in rows if is_fault(row, j)]
+        if votes and (len(votes) >= len(faults) or ballots(votes) >= ballots(faults)):
             every_row = reading.sheet.each(reading.start, reading.sheet.end)  # `rows` is a sample
             checked = (j,) if reading.shape == "grid" else (j, *reading.columns)
             lines = frozenset(

@@ -38,7 +38,15 @@ from ballot.files.tables.clear_headings import (
 )
 from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
-from ballot.files.tables.invalid_ballots import invalid_labels, subheadings, with_invalid_ballots
+from ballot.files.tables.invalid_ballots import (
+    about_invalid_options,
+    about_many_invalid,
+    about_verdict,
+    invalid_labels,
+    remarks,
+    verdict_columns,
+    with_invalid_ballots,
+)
 from ballot.files.tables.machine_records import read_record
 from ballot.files.tables.marked_columns import (
     TURNED_ROWS_MAX,
@@ -223,6 +231,8 @@ class _TableFile:
         repeats = [*notes_about_voters(reading, told)]
         notes = [*data.notes, *implied, *repeats, *_about_opinions(data, reading, told)]
         notes += _unused(reading, told, self._method)
+        if not told.shape:
+            notes += about_many_invalid(reading, _labels(reading, self._method))
         skipped = [sheet.name for sheet in self._sheets if sheet.name != reading.sheet.name]
         if skipped and told.sheet is None:
             notes.append(
@@ -234,6 +244,11 @@ class _TableFile:
         defaults = [doubt for doubt in reading.doubts if doubt.has_default]
         if repeats:
             defaults += about_repeats(reading, told)
+        names = [candidate.name for candidate in data.definition.contest.candidates]
+        defaults += about_invalid_options(names, told)
+        for j in verdict_columns(reading, KIND_OF_METHOD[self._method], self._seats):
+            if reading.label(j) not in told.candidate:
+                defaults.append(about_verdict(reading.label(j)))
         possible = _possible_winners(data) if defaults else ()
         decisive = [d for d in defaults if self._decisive([d], told, possible, _possible_winners)]
         for doubt in (*decisive, *self._unlike_site(data, reading, ballots, told)):
@@ -463,7 +478,7 @@ class _TableFile:
                 raise AmbiguousTable(self._file, doubt)
         if labels := _labels(reading, self._method):
             reading = with_invalid_ballots(
-                reading, labels, {*told.no_ballots, *subheadings(reading, labels)}
+                reading, labels, {*told.no_ballots, *remarks(reading, labels)}
             )
         return with_voters(reading, told)
 

@@ -134,3 +134,59 @@ def test_words_outside_the_sample_of_a_large_table_are_found(load):
     text = "Ann,Ben,Cy\n" + "1,,\ntorn,,\n1,,\n,1,\ntorn,,\n1,,\n,,1\n" * 3_000
     (note,) = load(text).notes
     assert "5990 more" in note and "'Ann' would win" in note
+
+
+@pytest.mark.parametrize("method", ["plurality", "approval", "star"])
+def test_a_column_that_ticks_off_every_ballot_stays_out(load, method):
+    data = load("Ann,Ben,Dues\n" + "1,,1\n,,rejected\n1,,1\n" * 4 + ",1,1\n", method=method)
+    assert counted(data).winners == ("Ann",) and "'Dues'" in data.notes[0]
+
+
+def test_a_counted_column_that_ticks_off_most_ballots_gets_a_note(load):
+    text = "Ann,Ben,Dues\n" + "1,,1\n" * 6 + ",,rejected\n,1,\n"
+    assert "--read ignore=Dues" in load(text).notes[0]
+    assert not load(text, "candidate=Dues").notes
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Votes,Ann,Ben,Cy\n30,x,,\n20,,x,\n5,,,x\n,Spoilt papers,,\n",
+        "Count,Ann,Ben,Cy\n30,x,,\n20,,x,\n5,,,x\nTotal,30,20,5\n,Rejected,,\n",
+        "Ann,Ben,Cy\n" + "x,,\n" * 30 + ",x,\n" * 20 + ",,x\n" * 5 + "Spoilt,,,3\n",
+    ],
+    ids=["no count", "below totals", "number beside"],
+)
+def test_a_footer_about_spoilt_papers_is_no_ballot(load, text):
+    assert counted(load(text)).ballots == 55
+
+
+def test_a_line_weighs_as_many_ballots_as_it_stands_for(load):
+    text = "Count,Ann,Ben,Cy\n30,1,,\n2,torn,,\n20,,1,\n1,void,,\n5,,,1\n"
+    assert "'Ann' would win" in load(text).notes[0]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Vote\n" + "Ann\nSpoiled\nAnn\n" * 3 + "Ben\nBen\n",
+        "Candidate,Votes\nAnn,70\nBen,3\nSpoiled,4\n",
+        "Ann,Ben,Spoiled\n" + "x,,\n,,x\nx,,\n" * 3 + ",x,\n",
+    ],
+    ids=["names", "totals", "own column"],
+)
+def test_spoiled_does_not_take_a_seat_in_silence(load, text):
+    (note,) = load(text, seats=2, confirm_defaults=True).notes
+    assert "--read withdrawn=Spoiled" in note
+    assert counted(load(text, "withdrawn=Spoiled", seats=2)).winners == ("Ann", "Ben")
+    assert not load(text).notes and not load(text, "as-written", seats=2).notes
+
+
+def test_spoilt_lines_that_can_hide_the_layout_get_a_note(load):
+    text = "Polling station,Ann,Ben\nHarbour,37,30\n" + ",,spoilt\n" * 3 + "Mill,33,26\n"
+    assert any("half of the lines" in note for note in load(text).notes)
+
+
+def test_a_spoilt_paper_does_not_hide_that_numbers_are_no_marks(load):
+    with pytest.raises(AmbiguousTable, match="ranks or scores"):
+        load("Ann,Ben,Cy\n" + "1,2,3\n1,3,2\n" * 3 + "spoilt,,\n1,2,3\n", method="approval")
