@@ -9,6 +9,7 @@ import otp
 import otp.aio
 from tests.otp.client.receivers import ROW, ROWS, AsyncWriter, Saved, Server, Writer
 from tests.otp.programs import SECONDS_MAX
+from tests.system.help import freeze
 
 long = pytest.mark.long
 
@@ -112,6 +113,15 @@ def test_casts_that_wait_at_the_stop(home, capfd, cls):
                 node.cast("writer", 0.05)
             else:
                 node.ref(cls, "writer").work.cast(0.05)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+    assert "etl/writer were dropped: it exited" in only_line(capfd)
+
+
+@long
+def test_a_cast_that_the_receiver_has_never_read(home, capfd):
+    with otp.start(tree(shutdown="brutal_kill")) as node:
+        freeze(node, "writer")
+        node.ref(Writer, "writer").put.cast("")
         node.client.whereis("writer", timeout=SECONDS_MAX)
     assert "etl/writer were dropped: it exited" in only_line(capfd)
 
