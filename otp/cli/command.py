@@ -185,7 +185,7 @@ def check_access(arguments: argparse.Namespace, folder: str, access: Access) -> 
         return ""
     from otp.client.control.own_releases import check_node, project_file
 
-    files = getattr(arguments, "file", None) or "", project_file()
+    files = getattr(arguments, "file", None) or "", project_file(folder)
     return check_node(folder, access, files, release=getattr(arguments, "folder", None) or "")
 
 

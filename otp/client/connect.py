@@ -39,7 +39,7 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
     node = ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
     node._is_named = bool(name or run_dir)
     if is_guessed and folder != own_run_dir(None):
-        node._project = project_file()
+        node._project = project_file(folder)
     return node
 
 
@@ -84,6 +84,10 @@ class ConnectedNode(Node):
         elif folder != self._changeable:  # only once, since a program may start many children
             check_node(folder, "change", [self._project])
             self._changeable = folder
+
+    def _notes_on_node(self, control: ControlConnection) -> list[str]:
+        note = check_node(control.run_dir, "read", [self._project])
+        return [note] if note else []
 
     def _must_replace(self, control: ControlConnection) -> bool:
         return control.was_interrupted or control.is_lost

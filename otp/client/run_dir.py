@@ -176,8 +176,10 @@ def _earlier_with_name(name: str, run_dir: str) -> str:
 
 
 def _name_in_use(name: str, run_dir: str) -> OtpError:
+    mark = marker.read(run_dir)  # its file shows whether it is another copy, such as production
+    where = f"{run_dir}, from {mark.file}" if mark and mark.file else run_dir
     return OtpError(
-        f"a node named {name!r} is already running ({run_dir}): stop it, or use another --name"
+        f"a node named {name!r} is already running ({where}): stop it, or use another --name"
     )
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
@@ -27,12 +28,16 @@ from otp.core.errors import OtpError, Undecodable
 from otp.core.marker import Marker
 from otp.core.release import is_within
 from otp.core.requests import Declared, GetDeclared
+from otp.core.system.typed_paths import absolute
 
 if TYPE_CHECKING:
     from otp.client.literal_tree import LiteralTree
 
 USUAL_LINK = "current"
-_ADVICE = "nothing was changed. Start this project's node, or use --name if you mean the other one"
+_ADVICE = (
+    "nothing was changed. Start this project's node, or use --name if you mean the other one "
+    "(in Python, pass its name to otp.connect)"
+)
 
 Access: TypeAlias = Literal["read", "change", "interrupt"]
 """What a command does to a node. "read" is never refused, and "change" refuses another copy of the
@@ -54,10 +59,36 @@ class _Mismatch(msgspec.Struct, frozen=True):
     is_copy: bool
 
 
-def project_file() -> str:
-    """Returns the tree file of this folder's project, which may be part of its release, or ""."""
-    file = project.find() or project.find(start=USUAL_LINK)
-    return file and os.path.abspath(file)
+def project_file(run_dir: str) -> str:
+    """Returns the tree file of this folder's project, to compare with a node. It may be ""."""
+    mark = marker.read(run_dir)
+    node_file = mark.file if mark else ""
+    try:
+        here = absolute()
+    except FileNotFoundError:  # this folder was deleted
+        return ""
+
+    # After a promotion, production's `current` leads into the folder of staging.
+    if project.is_same(project.find(start=here), node_file):
+        return node_file
+    if file := project.find() or project.find(start=USUAL_LINK):  # it may be part of a release
+        return os.path.abspath(file)
+    return _counterpart(node_file, Path(here))
+
+
+def _counterpart(node_file: str, here: Path) -> str:
+    """Finds the local copy of a file with an unusual name or place, such as `etc/shop.yaml`."""
+    parts = Path(node_file).parts[1:]
+    for folder in (here, *here.parents):
+        if not os.path.islink(folder / USUAL_LINK):
+            continue
+        for length in range(1, len(parts)):
+            file = str(folder.joinpath(*parts[-length:]))
+            if project.is_same(file, node_file):
+                return file
+            if os.path.isfile(file) and _read(file)[0].id == _read(node_file)[0].id:
+                return file
+    return ""
 
 
 def check_node(run_dir: str, access: Access, files: Sequence[str], release: str = "") -> str:
@@ -95,7 +126,7 @@ def check_node(run_dir: str, access: Access, files: Sequence[str], release: str 
 
 def require_own_node(control: ControlConnection) -> None:
     """Raises WrongNode if the project of this folder has a link, and the node has another."""
-    check_node(control.run_dir, "interrupt", [project_file()])
+    check_node(control.run_dir, "interrupt", [project_file(control.run_dir)])
 
 
 def _mismatch(run_dir: str, mark: Marker, files: Sequence[str], seconds: float) -> _Mismatch | None:

@@ -107,7 +107,7 @@ def uses_of(name, command):
 
 
 @pytest.mark.long
-def test_no_command_changes_production(staging):
+def test_no_command_changes_production(staging, production):
     [commands] = [one for one in parser()._actions if isinstance(one, argparse._SubParsersAction)]
     extra = {"exec": ["--", "true"], "install-service": ["--print"], "bench": ["--kills", "1"]}
     refused = set()
@@ -117,7 +117,10 @@ def test_no_command_changes_production(staging):
             done = staging.otp(*words, *extra.get(name, ()))
             seen = f"{words}: {done.stderr}"
 
-            if label in MAY_READ:
+            if label == "run":
+                assert "already running" in done.stderr, seen
+                assert str(production.folder) in done.stderr, seen
+            elif label in MAY_READ:
                 assert (done.stderr.count(NOTE), REFUSAL in done.stderr) == (1, False), seen
             elif label in ("exec", "--export") or "--run-dir" not in command._option_string_actions:
                 assert NOTE not in done.stderr, seen
@@ -197,6 +200,35 @@ def test_a_broken_file_or_one_in_the_release_is_still_staging(staging, capsys):
 
     Path("supervisors.yaml").write_text("id: [")
     assert is_refused(capsys, *HARMLESS_CHANGE)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file", ["shop.yaml", "config/supervisors.yaml"])
+def test_the_tree_file_may_have_any_name(project, file):
+    other = Project(project.folder / "staging", project.env["OTP_RUNS_DIR"])
+    project.folder /= "live"
+    for copy in (project, other):
+        copy.release(1)
+        copy.tree(WEB | {"cwd": "."}, node={"release": str(copy.folder / "current")})
+        os.renames(copy.folder / "supervisors.yaml", copy.folder / file)
+    project.run(options=(file,))
+
+    assert project.otp(*HARMLESS_CHANGE).returncode == 0
+    assert NOTE in other.otp("status").stderr
+    for words in (HARMLESS_CHANGE, ["deploy", "releases/1"], ["stop"]):
+        assert REFUSAL in other.otp(*words).stderr
+
+    (other.folder / file).write_text("id: blog")
+    assert other.otp("stop", "web").returncode == 0
+
+
+def test_the_shell_tells_whose_promoted_release_this_is(staging, production, monkeypatch, capsys):
+    link = production.folder / "promoted"
+    link.symlink_to(staging.folder / "releases/1")
+    monkeypatch.chdir(link)
+    monkeypatch.setenv("PWD", str(link))
+    assert not is_refused(capsys, *HARMLESS_CHANGE)
+    assert is_refused(capsys, "reload", staging.folder / "supervisors.yaml")
 
 
 def test_a_checkout_reaches_the_deployed_node(staging, production, capsys):
@@ -293,7 +325,7 @@ def test_no_method_changes_production(staging, monkeypatch):
             with raises(otp.OtpError, REFUSAL):
                 getattr(node, name)(*arguments)
 
-        assert node.status().ok
+        assert NOTE in node.status().notes[-1]
         with pytest.raises(otp.NoProcess):  # the node's own answer
             node.call("nobody", "hello")
 
