@@ -66,6 +66,7 @@ class NextStep:
             or self._past_migration(has_failed=has_failed)
             or self._past_release(has_failed=has_failed)
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
+            or _past_give_up(root)
         )
 
     def _past_outage(self) -> str:
@@ -159,6 +160,16 @@ class NextStep:
         if self._update.kind == "rollback":
             return folders[1:]
         return folders[folders.index(self.folder) + 1 :] if self.folder in folders else None
+
+
+def _past_give_up(root: RunningSupervisor) -> str:
+    """Names a supervisor that has given up for good, since an update does not start it."""
+    paths = {one.path for one in root.conditions() if one.kind == "gave_up_for_good"}
+    for child, above in lasting_children(root):
+        path = above.path_of(child.id)
+        if path in paths and child.spec and child.is_enabled and not child.is_active:
+            return f"{path} has given up, and stays down until `otp start {path}`"
+    return ""
 
 
 def _is_down(child: Child) -> bool:
