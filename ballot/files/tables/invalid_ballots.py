@@ -74,6 +74,23 @@ def about_invalid_options(names: Sequence[str], told: ReadOptions) -> Iterator[D
         yield Doubt(question, (answer("yes", "as-written"), no), is_implied=True, has_default=True)
 
 
+def about_invalid_beside(reading: Reading, labels: Set[str], told: ReadOptions) -> Iterator[Doubt]:
+    """Yields a doubt if lines are counted although a column such as "Remarks" says "Spoilt"."""
+    beside = {*range(len(reading.headings))} - {*reading.columns}
+    if not beside or told.as_written or reading.sheet.is_turned:
+        return
+    lines = [
+        str(line)
+        for line, _, row in reading.sheet.each(reading.start, reading.sheet.end)
+        if any(row[j].lower() in labels for j in beside if j < len(row))
+        if line not in reading.out
+    ]
+    if lines:
+        question = "Some lines are called spoilt or invalid in another column. Do they count?"
+        answers = answer("yes", "as-written"), answer("no", f"no-ballots={','.join(lines)}")
+        yield Doubt(question, answers, is_implied=True, has_default=True)
+
+
 def about_many_invalid(reading: Reading, labels: Set[str]) -> Iterator[str]:
     """Yields a note if so many lines say "Invalid" that they can hide the layout of the others."""
     invalid = [has_only([row[j] for j in reading.columns], labels) for _, row in reading.rows()]

@@ -39,6 +39,7 @@ from ballot.files.tables.clear_headings import (
 from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
 from ballot.files.tables.invalid_ballots import (
+    about_invalid_beside,
     about_invalid_options,
     about_many_invalid,
     about_verdict,
@@ -246,6 +247,7 @@ class _TableFile:
             defaults += about_repeats(reading, told)
         names = [candidate.name for candidate in data.definition.contest.candidates]
         defaults += about_invalid_options(names, told)
+        defaults += about_invalid_beside(reading, _labels(reading, self._method), told)
         for j in verdict_columns(reading, KIND_OF_METHOD[self._method], self._seats):
             if reading.label(j) not in told.candidate:
                 defaults.append(about_verdict(reading.label(j)))

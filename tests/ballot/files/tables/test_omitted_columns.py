@@ -190,3 +190,14 @@ def test_spoilt_lines_that_can_hide_the_layout_get_a_note(load):
 def test_a_spoilt_paper_does_not_hide_that_numbers_are_no_marks(load):
     with pytest.raises(AmbiguousTable, match="ranks or scores"):
         load("Ann,Ben,Cy\n" + "1,2,3\n1,3,2\n" * 3 + "spoilt,,\n1,2,3\n", method="approval")
+
+
+def test_a_remark_that_calls_deciding_ballots_spoilt_gets_a_note(load):
+    text = "Ann,Ben,Cy,Remarks\n1,,,\n1,,,\n,1,,\n,1,,spoilt\n,1,,Spoilt\n,,1,\n"
+    data = load(text, confirm_defaults=True)
+    assert counted(data).winners == ("Ben",)
+    assert "--read no-ballots=5,6" in data.notes[0]
+
+    assert counted(load(text, "no-ballots=5,6")).winners == ("Ann",)
+    assert not load(text, "as-written").notes
+    assert not load(text + ",1,,\n" * 3).notes  # Ben wins either way
