@@ -76,14 +76,16 @@ def about_invalid_options(names: Sequence[str], told: ReadOptions) -> Iterator[D
 
 def about_invalid_beside(reading: Reading, labels: Set[str], told: ReadOptions) -> Iterator[Doubt]:
     """Yields a doubt if lines are counted although a column such as "Remarks" says "Spoilt"."""
-    beside = {*range(len(reading.headings))} - {*reading.columns}
+    # `rows` is a sample. A column that is always filled there, as with ids, has no rare remarks.
+    others = {*range(len(reading.headings))} - {*reading.columns}
+    beside = {j for _, row in reading.rows() for j in others if not row[j] or key(row[j]) in labels}
     if not beside or told.as_written or reading.sheet.is_turned:
         return
     lines = [
         str(line)
         for line, _, row in reading.sheet.each(reading.start, reading.sheet.end)
         if any(row[j].lower() in labels for j in beside if j < len(row))
-        if line not in reading.out
+        if line not in reading.out and any(row[j] for j in reading.columns if j < len(row))
     ]
     if lines:
         question = "Some lines are called spoilt or invalid in another column. Do they count?"

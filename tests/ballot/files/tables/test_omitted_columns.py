@@ -201,3 +201,8 @@ def test_a_remark_that_calls_deciding_ballots_spoilt_gets_a_note(load):
     assert counted(load(text, "no-ballots=5,6")).winners == ("Ann",)
     assert not load(text, "as-written").notes
     assert not load(text + ",1,,\n" * 3).notes  # Ben wins either way
+
+
+def test_spoilt_lines_without_votes_get_no_note_of_their_own(load):
+    (note,) = load(papers("spoilt").replace("spoilt", "torn", 1)).notes
+    assert "'Ann' would win" in note
