@@ -62,7 +62,7 @@ from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import Address, wire_address
 from otp.core.reports import Report
 from otp.core.states import pids_of
-from otp.core.system.requirements import check_can_start
+from otp.core.system.requirements import check_can_start, platform_problem
 from otp.core.text import split_host_port
 from otp.durable import testing
 from otp.spec.tree import Supervisor
@@ -422,10 +422,11 @@ def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
         if not is_on_disk(temporary):
             variables[TEST_FOLDER_VARIABLE] = os.path.realpath(temporary)
     own_state = {}
-    with contextlib.suppress(OSError):
-        state = tempfile.TemporaryDirectory(prefix="otp-state-", ignore_cleanup_errors=True)
-        request.addfinalizer(state.cleanup)
-        own_state[TEST_STATE_VARIABLE] = state.name
+    if not platform_problem():  # elsewhere, no node can start
+        with contextlib.suppress(OSError):
+            state = tempfile.TemporaryDirectory(prefix="otp-state-", ignore_cleanup_errors=True)
+            request.addfinalizer(state.cleanup)
+            own_state[TEST_STATE_VARIABLE] = state.name
 
     def start(tree: Supervisor, *, log: str = "text", **options: Any) -> BreakableNode:
         environ = {**options.pop("environ", os.environ), **variables}
