@@ -36,9 +36,8 @@ def _top(arguments: argparse.Namespace) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty() and not (arguments.json or arguments.once):
         from otp.cli.top.screen import Top
 
-        Top(folder, tree_lines(), lambda: check_access(arguments, folder, "change")).run(
-            *arguments.notes
-        )
+        top = Top(folder, tree_lines(), lambda: check_access(arguments, folder, "change"))
+        top.run(*arguments.notes)
         return
     snapshot = usage.snapshot(folder)
     rows = [

@@ -40,11 +40,11 @@ _ADVICE = (
 )
 
 Access: TypeAlias = Literal["read", "change", "interrupt"]
-"""What a command does to a node. "read" is never refused, and "change" refuses another copy of the
-project. "interrupt" is a stop, restart or rollback, which refuses any node with another link."""
+"""The effect of a command on its node. "read" is never refused. "change" refuses another copy of
+the project. "interrupt" is a stop, restart or rollback, and refuses any node with another link."""
 
 NOTE_SECONDS_MAX = 3.0
-"""How long a node has to name its link for a mere note. `otp logs` must work on a frozen node."""
+"""Timeout for asking a node for its link, for a note. `otp logs` must work on a frozen node."""
 
 
 class WrongNode(OtpError):
