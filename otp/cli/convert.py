@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 from otp.cli.command import FAILURE, OK, Command, complain, print_json, print_lines
 from otp.cli.importers import circus, pm2, process_compose
-from otp.cli.importers.blocks import Block, Imported, to_yaml
+from otp.cli.importers.blocks import SLOW_FAILURES, Block, Imported, to_yaml
 from otp.cli.importers.daemons import keep_daemons
 from otp.cli.importers.procfile import from_procfile
 from otp.cli.importers.supervisord import Source, from_supervisord, included, parse
@@ -33,6 +33,7 @@ _CONTENTS = {
     "process-compose": r"processes\s*:",
 }
 """How a line of each format begins."""
+_WITHOUT_IMPORTER = {"a systemd unit": r"\[(Unit|Service)\]", "a Compose file": r"services\s*:"}
 
 
 def _import(arguments: argparse.Namespace) -> int:
@@ -51,6 +52,7 @@ def _import(arguments: argparse.Namespace) -> int:
     except RecursionError:
         raise OtpError(f"{file}: it is nested too deeply") from None
     _name(imported.root, _folder(file))
+    imported.root.comments += SLOW_FAILURES
     yaml = to_yaml(imported.root)
     problems = _problems(yaml, imported.examples)
     if arguments.json:
@@ -78,6 +80,12 @@ def _format(file: str, text: str) -> str:
     lines = [line for line in text.splitlines() if line.strip() and not line.startswith("#")]
     if lines and all(re.match(r"[A-Za-z0-9_-]+:\s*\S", line) for line in lines):
         return "procfile"
+    for kind, begin in _WITHOUT_IMPORTER.items():
+        if re.search(f"^(?:{begin})", text, re.MULTILINE):
+            raise ValueError(
+                f"this is {kind}, which cannot be imported; "
+                'the guide "Coming from other tools" has a table of its fields'
+            )
     raise ValueError(f"unknown format: this is not {KNOWN}. Specify the format with --format")
 
 

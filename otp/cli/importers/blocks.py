@@ -31,6 +31,11 @@ RESTARTS: dict[str, Any] = {
 As in PM2 and supervisord, a program that was up for a second restarts at once, however often it
 crashes. Only one that does not get so far waits.
 """
+SLOW_FAILURES = (
+    "A program that runs for `stable_after` before it fails restarts without a pause.",
+    "Raise that time if a program needs longer to notice that it cannot start.",
+)
+"""A comment for the tree, since such a program can restart about once a second, without end."""
 
 
 def backoff(stable_after: str) -> dict[str, Any]:

@@ -63,6 +63,13 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _VARIABLE = re.compile(r"%\(ENV_([A-Za-z_][A-Za-z0-9_]*)\)s")
 _QUOTED = re.compile(r"""\\[^\0]|'[^']*'|"(?:\\.|[^\\"])*\"""", re.DOTALL)
 """The parts of a command that `shlex` does not split."""
+_ENDS_SUPERVISORD = re.compile(
+    r"""\bsupervisorctl\b.*\bshutdown\b
+      | \b(p?kill|killall)\b[^;&|]*(supervisord|PPID|getppid|\s1\s*($|[;&|)'"]))""",
+    re.VERBOSE | re.DOTALL,
+)
+"""How a command stops supervisord without its `pidfile`. In a container, it has the pid 1."""
+_ESSENTIAL = "to stop the node when a program exits, give it `essential: true` and `restart: never`"
 NOTE = "Imported from supervisord.conf. `otp logs` shows the children's output."
 
 
@@ -135,6 +142,9 @@ def _instead_of_listener(listener: Mapping[str, str]) -> str:
     if not ticks or ticks != events:
         which = "the other" if ticks else "these"
         advice.append(f"a child that runs `otp events -f --json` can receive {which} events")
+    # The listener is often a script, so its command need not show that it stops supervisord.
+    if any(event.startswith(("PROCESS_STATE", "EVENT")) for event in events):
+        advice.append(_ESSENTIAL)
     return "; ".join(advice)
 
 
@@ -215,6 +225,12 @@ class _SupervisordImport:
         if self._parser.get("supervisord", "user", fallback=""):
             text = "user: run `otp run` as that user, or set `user:` for each child"
             self._warn("supervisord", text)
+        if (files := self._number("supervisord", "minfds", MINFDS)) > MINFDS:
+            text = (
+                f"minfds is a minimum, but `rlimits` allows each child at most {files} open files; "
+                "remove that field if the limit of `otp run` is higher"
+            )
+            self._warn("supervisord", text)
         blocks = self._grouped(programs)
         if not blocks:
             raise ValueError("no [program:..] section")
@@ -223,6 +239,14 @@ class _SupervisordImport:
             listener.block for listener in sorted(blocks, key=lambda listener: listener[:2])
         ]
         return self._imported
+
+    def _ends_supervisord(self, section: str) -> bool:
+        """Whether the command signals supervisord, as many do to end their container."""
+        command = self._parser.get(section, "command", fallback="")
+        pidfile = self._parser.get("supervisord", "pidfile", fallback="")
+        if pidfile in ("", "/dev/null"):
+            pidfile = "supervisord.pid"
+        return pidfile.rpartition("/")[2] in command or bool(_ENDS_SUPERVISORD.search(command))
 
     def _read_memmon(self, section: str) -> None:
         """Reads the memory limits that memmon enforces."""
@@ -347,6 +371,8 @@ class _SupervisordImport:
                 self._warn(section, f"{key} ignored: no equivalent in otp")
         if self._parser.get(section, "startretries", fallback="3").strip() != "3":
             self._warn(section, "startretries ignored: use `max_restarts:`")
+        if self._ends_supervisord(section):
+            self._warn(section, f"the command seems to stop supervisord; {_ESSENTIAL}")
         processes = [self._process(name, number, count) for number in range(start, start + count)]
         block = processes[0]
         if count > 1:

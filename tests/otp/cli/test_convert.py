@@ -127,3 +127,14 @@ def test_circus_ini_with_include(otp_main: Command, project: Path) -> None:
     done = otp_main("import", "circus.ini")
     assert "- id: b" in done.stdout
     assert done.stderr == "otp import: [circus] include: no file matches no.ini\n"
+
+
+def test_the_tree_says_that_slow_failures_get_no_pause(otp_main, project):
+    (project / "s.conf").write_text("[program:a]\ncommand=a\n")
+    assert "# A program that runs for `stable_after` before" in otp_main("import", "s.conf").stdout
+
+
+@pytest.mark.parametrize("text", ["[Service]\nExecStart=x\n", "services:\n  web: {image: x}\n"])
+def test_units_and_compose_files_are_sent_to_the_guide(text, otp_main, project):
+    (project / "file").write_text(text)
+    is_one_line(otp_main("import", "file"), 1, "Coming from other tools")

@@ -221,10 +221,11 @@ def test_a_program_without_a_command_is_a_comment_with_all_of_it() -> None:
     assert all(line.startswith("  # ") for line in lines)
 
 
-def test_minimums_of_supervisord_never_lower_a_limit() -> None:
+def test_minimums_of_supervisord_lower_no_limit_silently() -> None:
     found = imported("[supervisord]\nminfds=65536\nminprocs=300\n[program:a]\ncommand=a\n")
     assert [child.fields["rlimits"] for child in found.root.children or ()] == [{"nofile": 65536}]
     assert "minprocs ignored" in found.warnings[0]
+    assert "minfds is a minimum, but `rlimits` allows each child at most 65536" in found.warnings[1]
     sample = imported("[supervisord]\nminfds=1024\nminprocs=200\n[program:a]\ncommand=a\n")
     assert "rlimits" not in (sample.root.children or [])[0].fields
     assert sample.warnings == []
@@ -370,3 +371,29 @@ def test_whatever_is_written_there_is_told_or_passes(
 class _Any(dict[str, str]):
     def get(self, key: str, default: object = None) -> str:
         return "0"
+
+
+@pytest.mark.parametrize(
+    ("command", "ends_it"),
+    [
+        ("sh -c 'app && kill -s QUIT $(cat /run/boss.pid)'", True),
+        ("sh -c 'app || kill -TERM $PPID'", True),
+        ("sh -c 'app || kill -15 1'", True),
+        ("sh -c 'app || pkill supervisord'", True),
+        ("sh -c 'app || supervisorctl -c s.conf shutdown'", True),
+        ("app --pid /run/app.pid --workers 1", False),
+        ("sh -c 'kill -1 $(cat /run/app.pid) && sleep 1'", False),
+    ],
+)
+def test_a_command_that_stops_supervisord_is_told_of_essential(command, ends_it):
+    found = imported(f"[supervisord]\npidfile=/run/boss.pid\n[program:p]\ncommand={command}\n")
+    assert ["`essential: true`" in one for one in found.warnings] == [True] * ends_it
+    assert ("`essential: true`" in to_yaml(found.root)) == ends_it
+    assert "essential" not in found.root.children[0].fields
+
+
+@pytest.mark.parametrize(("event", "is_told"), [("PROCESS_STATE_FATAL", True), ("TICK_5", False)])
+def test_a_listener_for_exits_is_told_of_essential(event, is_told):
+    text = f"[program:p]\ncommand=x\n[eventlistener:e]\ncommand=./end.py\nevents={event}\n"
+    (warning,) = imported(text).warnings
+    assert ("`essential: true`" in warning) == is_told
