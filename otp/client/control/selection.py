@@ -61,6 +61,12 @@ def find(rows: Sequence[ProcessInfo], path: str) -> Selection:
             for row in rows
             if path.startswith((f"{row.path}/", f"{row.path.partition('/')[2]}/"))
         )
+        if path == "all":  # as in supervisorctl and PM2
+            root = root_of(rows).path
+            raise OtpError(
+                f"no process 'all'; write '*' in quotes for each child, or {root} for the root, "
+                f"as in `otp restart {root}`"
+            )
         guess = suggestion(path, entries)
         raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
     return _selection(rows, entries[found])

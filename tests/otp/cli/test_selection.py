@@ -65,6 +65,12 @@ def test_find_suggests_a_similar_path() -> None:
         selection.find(ROWS, "pool/w2")
 
 
+def test_all_is_no_alias_but_its_error_names_our_forms():
+    with pytest.raises(OtpError, match=r"no process 'all'; write '\*' .* `otp restart root`"):
+        selection.find_all(ROWS, ["all"])
+    assert selection.find([*ROWS, row("root/all")], "all").id == "all"
+
+
 def test_children_of() -> None:
     pool = selection.find(ROWS, "pool")
     assert [child.id for child in selection.children_of(ROWS, pool)] == ["w1", "inner"]
