@@ -84,6 +84,7 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
         autostart=child.autostart,
         depends_on=child.depends_on,
         singleton=child.singleton,
+        production=parent.production,
     )
     if child.pool is None:
         return supervisor

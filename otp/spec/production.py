@@ -1,0 +1,65 @@
+"""`production: true`: the defaults that this line of a file's root stands for.
+
+Only a file shows whether a field was written or left out, so `Supervisor` has no such field. The
+values are released, like any default. The log folder is chosen later, since it needs the node's
+name.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from otp.core.tree import Backoff
+from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, Supervisor, paths
+
+KEY = "production"
+
+LIMITS = {"max_restarts": 5, "max_seconds": "1m"}
+"""With `BACKOFF`, five restarts take 15 seconds, so a quick crash loop reaches this limit."""
+BACKOFF = Backoff(initial="1s", max="10s")
+GIVE_UP = "wait 10s"
+LOGS = {"max_bytes": "10M", "on_stall": "drop"}
+
+
+def with_defaults(tree: Supervisor, written: dict[str, Any]) -> ProductionRoot:
+    """Fills in a checked tree. `written` is its YAML as plain data, with the included files."""
+    options = tree.node or NodeOptions()
+    written_logs = (written.get("node") or {}).get("logs") or {}
+    logs = LogOptions(**asdict(options.logs or LogOptions()) | _unwritten(LOGS, written_logs))
+    root = replace(_supervisor(tree, written), node=replace(options, logs=logs))
+    return ProductionRoot(**asdict(root))
+
+
+def must_exit(supervisor: Supervisor) -> bool:
+    """Whether a child at any depth is meant to end the node or a supervisor, as in a container."""
+    return any(spec.essential or spec.significant for _, spec in paths(supervisor))
+
+
+def _supervisor(spec: Supervisor, written: dict[str, Any]) -> Supervisor:
+    fields = asdict(spec)
+    fields["children"] = [
+        _supervisor(child, its_yaml) if isinstance(child, Supervisor) else child
+        for child, its_yaml in zip(spec.children, written.get("children") or (), strict=True)
+    ]
+    if spec.restart == "permanent" and "give_up" not in written:
+        fields |= _unwritten({**LIMITS, "backoff": BACKOFF}, written)
+        if isinstance(spec.backoff, Backoff):
+            fields["backoff"] = _completed(spec.backoff, written["backoff"])
+        if not must_exit(spec):
+            fields["give_up"] = GIVE_UP
+    return Supervisor(**fields)
+
+
+def _completed(backoff: Backoff, written: dict[str, Any]) -> Backoff:
+    """Fills in a partly written `backoff`, so that `initial` does not exceed `max`."""
+    if "initial" not in written:
+        backoff = replace(backoff, initial=min(BACKOFF.initial, backoff.max))
+    if "max" not in written:
+        backoff = replace(backoff, max=max(BACKOFF.max, backoff.initial))
+    return backoff
+
+
+def _unwritten(defaults: dict[str, Any], written: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in defaults.items() if name not in written}
