@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
+import shlex
 import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import date, datetime, timedelta
 from typing import cast
 
 import msgspec
@@ -15,10 +18,10 @@ import msgspec
 from otp.cli.command import (
     OK,
     Command,
+    add_notes,
     complain,
     connection_to,
     count,
-    duration,
     node_arguments,
     paint,
     print_lines,
@@ -40,6 +43,7 @@ from otp.core.requests import (
     RecentReports,
     UnfinishedLine,
 )
+from otp.core.text import parse_duration
 from otp.telemetry import log_files
 from otp.telemetry.log_format import (
     LogLine,
@@ -67,6 +71,44 @@ UNFINISHED = " [unfinished]"
 """Marks a line whose newline has not arrived."""
 
 
+# ---------------------------------------------------------------- dates
+
+
+def _date_prefix(at: float, *, always: bool) -> str:
+    """Returns the date for a line, or "". Programs parse pipes, so they must ask for dates."""
+    if always or (sys.stdout.isatty() and date.fromtimestamp(at) < date.fromtimestamp(time.time())):
+        return f"{date.fromtimestamp(at)} "
+    return ""
+
+
+def _dates_argument(parser: argparse.ArgumentParser) -> None:
+    text = "show the date and time on each line (default: on a terminal, for earlier days)"
+    parser.add_argument("--dates", action="store_true", help=text)
+
+
+def _since(text: str) -> float | None:
+    """An argparse type: seconds since 1970, from a period, a time or a date. None: no limit."""
+    now = time.time()
+    with suppress(ValueError):
+        seconds = parse_duration(text)
+        return now - seconds if seconds else None
+
+    today = date.fromtimestamp(now)
+    yesterday = today - timedelta(days=1)
+    iso = text.replace("today", str(today)).replace("yesterday", str(yesterday))
+    iso = re.sub(r"(^| )(\d:)", r"\g<1>0\2", iso)  # 3:00
+    with suppress(ValueError, OverflowError):
+        if not re.match(r"\d\d:", iso):
+            return datetime.fromisoformat(iso).timestamp()
+        # In the morning, 23:00 means last night.
+        at = datetime.fromisoformat(f"{today} {iso}")
+        return (at if at.timestamp() <= now else at - timedelta(days=1)).timestamp()
+    raise argparse.ArgumentTypeError(
+        f"{text!r} is not a duration, a time or a date: use a value such as 10m, 03:00, {today} or "
+        f"'{today} 03:00'"
+    )
+
+
 # ---------------------------------------------------------------- otp events
 
 
@@ -89,7 +131,7 @@ def _events(arguments: argparse.Namespace) -> None:
         try:
             while arguments.follow and (report := control.report()) is not None:
                 if is_wanted(report.path):
-                    _print_report(report, node, arguments.json)
+                    _print_report(arguments, node, report)
         except EOFError:
             text = exit_text(folder) or f"node {node} has exited"
             complain(OK, f"otp events: {text}")
@@ -109,14 +151,15 @@ def _print_reports(
 ) -> None:
     reports = [report for report in reports if is_wanted(report.path)]
     for report in reports[len(reports) - min(arguments.count, len(reports)) :]:
-        _print_report(report, node, arguments.json)
+        _print_report(arguments, node, report)
 
 
-def _print_report(report: Report, node: str, as_json: bool) -> None:
-    if as_json:
+def _print_report(arguments: argparse.Namespace, node: str, report: Report) -> None:
+    if arguments.json:
         print_lines(format_report(report, node, "json"))
         return
-    line = one_line(format_report(report, node, "text"), None)
+    day = _date_prefix(report.at, always=arguments.dates)
+    line = day + one_line(format_report(report, node, "text"), None)
     match report:
         case ChildStartFailed() | GaveUp() | NodeFault():
             line = paint()(line, "bad")
@@ -135,7 +178,7 @@ def _events_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 EVENTS = Command(
-    arguments=(_events_arguments, node_arguments),
+    arguments=(_events_arguments, _dates_argument, node_arguments),
     run=_events,
     access="read",
     json="print one report per line as JSON",
@@ -153,8 +196,13 @@ examples:
 def _logs(arguments: argparse.Namespace) -> None:
     # Whoever names a folder wants to read it, also as root and behind a link of another user.
     folder, node, text = os.path.realpath(arguments.dir) if arguments.dir else "", "", ""
+    notes: list[str] = []
     if not folder:
-        node = run_dir(arguments, exited=True)
+        try:
+            node = run_dir(arguments, exited=True)
+        except OtpError as problem:
+            folder, notes = _stopped_node(arguments, problem)
+    if node:
         found = marker.read(node)
         if found is None or not found.log_dir:
             raise OtpError(
@@ -179,16 +227,31 @@ def _logs(arguments: argparse.Namespace) -> None:
     printer = _LinePrinter(arguments, list(files))
     # Opened before the past lines are read, so that no line is missed.
     follower = log_files.LogFollower(folder, is_wanted) if arguments.follow else None
-    since = time.time() - arguments.since if arguments.since else 0.0
-    most = arguments.count if arguments.count is not None else sys.maxsize if since else LINES
-    lines = log_files.last_lines(folder, list(files.values()), most, since)
+    since = arguments.since or 0.0
+    most = arguments.count
+    if most is None:
+        most = LINES if arguments.since is None else sys.maxsize
+    lines = log_files.last_lines(folder, list(files.values()), most, since, printer.stream)
     printer.print(lines)
     if most:
         printer.show([line for line in begun if line.at >= since and is_wanted(line.path)])
     if text:
         complain(OK, f"otp logs: {text}")
+    elif notes:
+        add_notes(arguments, *notes)
     elif follower is not None:
         _follow(follower, unfinished, is_wanted, printer, node)
+
+
+def _stopped_node(arguments: argparse.Namespace, problem: OtpError) -> tuple[str, list[str]]:
+    """Returns the log folder that a stopped node has left, and notes on it. Raises OtpError."""
+    from otp.client import stopped_logs  # only here, since YAML is slow to import
+
+    best, *others = stopped_logs.find(arguments.name or os.environ.get("OTP_NODE"), problem)
+    notes = [f"found no running node {best.name}; these are its logs in {best.folder}"]
+    for folder, name in others:
+        notes.append(f"for other logs, of node {name}, use --dir {shlex.quote(folder)}")
+    return best.folder, notes
 
 
 def _processes(run_dir: str) -> list[ProcessInfo]:
@@ -278,13 +341,15 @@ class _LinePrinter:
 
     def __init__(self, arguments: argparse.Namespace, paths: Sequence[str]) -> None:
         self._json, self._times = arguments.json, arguments.times
+        self._dates = arguments.dates
+        self.stream = "stderr" if arguments.stderr else None
         self._paint = paint()
         self._prefixes = Prefixes(colours=self._paint is not plain)
         for path in paths:
             self._prefixes.add(short_path(path))
 
     def print(self, lines: list[LogLine]) -> None:
-        for line in lines:
+        for line in self._selected(lines):
             if self._json:
                 prefix = json_prefix(line.at, line.node, line.path, line.stream)
                 print_lines(json_line(prefix, line.line).decode().rstrip("\n"))
@@ -296,15 +361,19 @@ class _LinePrinter:
         if sys.stdout.isatty():
             self.print(unfinished)
         else:
-            complain(OK, *map(self._text, unfinished))
+            complain(OK, *map(self._text, self._selected(unfinished)))
+
+    def _selected(self, lines: list[LogLine]) -> list[LogLine]:
+        return [line for line in lines if self.stream in (None, line.stream)]
 
     def _text(self, line: LogLine) -> str:
         text = line.line
         if line.stream == "report":
             text = self._paint(one_line(f"({text})", None), "faint")
         text = self._prefixes.lines(short_path(line.path), f"{text}\n").removesuffix("\n")
-        if self._times:
-            text = f"{time.strftime('%H:%M:%S', time.localtime(line.at))} {text}"
+        day = _date_prefix(line.at, always=self._dates)
+        if self._times or day:
+            text = f"{day}{time.strftime('%H:%M:%S', time.localtime(line.at))} {text}"
         return text
 
 
@@ -315,8 +384,10 @@ def _logs_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-f", "--follow", action="store_true", help=text)
     text = f"total number of past lines to show (default: {LINES}, or all with --since)"
     parser.add_argument("-n", dest="count", metavar="N", type=count, help=text)
-    text = "show only lines from this recent period, such as 30s, 10m or 2h"
-    parser.add_argument("--since", metavar="TIME", type=duration, help=text)
+    text = "show only lines since then, such as 10m, 03:00, yesterday or '2026-12-27 03:00'"
+    parser.add_argument("--since", metavar="TIME", type=_since, help=text)
+    text = "show only lines from stderr; skips files in the format `raw`"
+    parser.add_argument("--stderr", action="store_true", help=text)
     parser.add_argument("-t", "--times", action="store_true", help="show a timestamp on each line")
     text = (
         "read from this log folder (the tree's `logs: {dir: ...}`); the node does not have "
@@ -326,7 +397,7 @@ def _logs_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 LOGS = Command(
-    arguments=(_logs_arguments, node_arguments),
+    arguments=(_logs_arguments, _dates_argument, node_arguments),
     run=_logs,
     access="read",
     json="print one JSON object per line: at, node, path, stream (stdout, stderr, report), line",
@@ -334,9 +405,10 @@ LOGS = Command(
 examples:
   otp logs                        the latest lines from all children, in time order
   otp logs -f web pool            follow `web`, and `pool` with its children
-  otp logs -n 0 -f --json | jq -r 'select(.stream == "stderr") | .line'
+  otp logs --stderr --since 03:00
+  otp logs -n 0 -f --json | jq -r .line
   otp logs --dir /var/log/shop    the log files of a node that has exited
 
 The log files in the run directory survive a crash of the node, but are deleted when you stop it. To
-keep them, or to limit their size, set `logs` under `node:`, as in `logs: {dir: ...}`.""",
+keep them, set `production: true`, or `logs: {dir: ...}` under `node:`.""",
 )

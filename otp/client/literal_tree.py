@@ -24,12 +24,14 @@ _UNKNOWN = "\0"
 class LiteralTree(msgspec.Struct, frozen=True):
     """The root's `id`, `node.name` and `node.release`. Each is empty if missing or not literal.
 
-    `release` is an absolute path, with its links unresolved.
+    `release` is an absolute path, with its links unresolved. `log_dir` is `node.logs.dir` as
+    written.
     """
 
     id: str = ""
     name: str = ""
     release: str = ""
+    log_dir: str = ""
 
 
 def read(file: str) -> list[LiteralTree]:
@@ -50,7 +52,9 @@ def read(file: str) -> list[LiteralTree]:
         release = _literal(root, "node", "release")
         if release:
             release = absolute(os.path.join(os.path.dirname(file), release))
-        trees.append(LiteralTree(_literal(root, "id"), _literal(root, "node", "name"), release))
+        name = _literal(root, "node", "name")
+        log_dir = _literal(root, "node", "logs", "dir")
+        trees.append(LiteralTree(_literal(root, "id"), name, release, log_dir))
     return trees
 
 

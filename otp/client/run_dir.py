@@ -225,7 +225,7 @@ def running() -> list[FoundNode]:
             found.append(FoundNode(name, path))
         elif not starting and not exit_text(path):
             killed = marker.read(path)
-            written_at = _last_write(killed.log_dir) if killed and killed.log_dir else 0.0
+            written_at = last_write(killed.log_dir) if killed and killed.log_dir else 0.0
             if written_at:
                 marker.record_exit(path, KILLED, (), written_at)
                 continue
@@ -275,7 +275,7 @@ def _is_not_listening_yet(run_dir: str) -> bool:
 KILLED = "it was killed (SIGKILL), perhaps by `kill -9` or for lack of memory"
 
 
-def _last_write(folder: str) -> float:
+def last_write(folder: str) -> float:
     """Returns the time of the last write to a log in this folder, or 0."""
     try:
         with os.scandir(folder) as entries:
@@ -352,6 +352,14 @@ def is_running(run_dir: str) -> bool:
         except OSError:
             return True  # a node that is too busy to accept
     return True
+
+
+def is_in_use(run_dir: str, creator: int) -> bool:
+    """Returns whether a node is running there, or the process `creator` is starting one."""
+    mark = marker.read(run_dir)
+    if mark is None or mark.exited_at:
+        return False
+    return _is_starting(run_dir, str(creator)) or is_running(run_dir)
 
 
 def _is_replaced(node: FoundNode) -> bool:

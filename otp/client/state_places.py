@@ -30,17 +30,21 @@ class Place(NamedTuple):
 def places() -> list[Place]:
     """Returns the folder of a node that starts here, and those of the installed services."""
     found = [Place(state_folder(os.environ))]
-    folders = [systemd_unit.SYSTEM_FOLDER]
-    with suppress(OtpError):  # a user without a home has no services
-        folders.insert(0, systemd_unit.user_folder())
-
-    for folder in folders:
+    for folder in unit_folders():
         for unit, _ in systemd_unit.installed_units(folder):
             settings = [*_settings(unit)]
             runs_node = any(key == "ExecStart" and "otp run" in value for key, value in settings)
             if runs_node and (place := _place_of(settings, folder == systemd_unit.SYSTEM_FOLDER)):
                 found.append(place)
     return list(dict.fromkeys(found))
+
+
+def unit_folders() -> list[Path]:
+    """Returns the folders with the services of this user and of the system."""
+    folders = [systemd_unit.SYSTEM_FOLDER]
+    with suppress(OtpError):  # a user without a home has no services
+        folders.insert(0, systemd_unit.user_folder())
+    return folders
 
 
 def _settings(unit: Path) -> Iterator[tuple[str, str]]:

@@ -570,13 +570,19 @@ def _path_of(source: _Source, file: str) -> str:
     return path or name.partition(SUFFIX)[0].replace("@", "/")
 
 
-def last_lines(folder: str, names: list[str], count: int, since: float = 0.0) -> list[LogLine]:
-    """Returns the last lines of several log files, sorted by time; none before `since`."""
+def last_lines(
+    folder: str, names: list[str], count: int, since: float = 0.0, stream: str | None = None
+) -> list[LogLine]:
+    """Returns the last lines of several log files, sorted by time; none before `since`.
+
+    With a `stream`, only its lines count.
+    """
     lines: list[LogLine] = []
     for source in _merged(_source(folder, name) for name in names):
         untimed_max = UNTIMED_MAX if since else count
         newest = takewhile(lambda line: line.at >= since, _read_backwards(source, untimed_max))
-        lines += reversed([line for _, line in zip(range(count), newest, strict=False)])
+        wanted = (line for line in newest if stream in (None, line.stream))
+        lines += reversed([line for _, line in zip(range(count), wanted, strict=False)])
     lines.sort(key=lambda line: line.at)  # stable, so lines with the same time keep their order
     return lines[-count:] if count else []
 
