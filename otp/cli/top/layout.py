@@ -322,7 +322,7 @@ def _row(state: State, row: Row, widths: tuple[int, int, int], columns: int, now
     rest = " ".join(
         _fit(number, w, right=True) for number, w in zip(numbers, WIDTHS[1:], strict=True)
     )
-    if info.holder:  # a standby has no numbers, so its state can use their columns
+    if info.holder or info.waits_for:  # it has no process, so its state can use these columns
         status = _fit(text, len(status) + len(rest))
         rest = ""
     notes = [f"+pid {info.second_pid}" if info.second_pid else "", key_text(info), info.last_exit]

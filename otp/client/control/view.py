@@ -151,6 +151,8 @@ def state_text(row: ProcessInfo, now: float) -> str:
         return f"next run in {span(row.next_start - now)}"
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"
+    if row.waits_for and state is STATES["waiting"]:
+        return f"{state.text} for {one_line(', '.join(row.waits_for))}"
     if row.holder:
         return f"{state.text} ({holder_text(row)})"
     return state.text
