@@ -13,6 +13,7 @@ from otp.core.phrases import GAVE_UP
 from otp.core.requests import Condition
 from otp.core.states import LOOP_SECONDS
 from otp.core.text import one_line
+from otp.core.tree import WireSupervisor, walk
 
 SERIES_MAX = 10_000
 """A pool may give each child a new path, so only this many of the latest series are kept."""
@@ -191,3 +192,12 @@ class RestartHistory:
             text = f"frequent restarts, about every {max(1.0, interval):.0f} s"
             text += f" (last exit: {one_line(last.reason)}); see `otp logs {path}`"
             yield Condition("frequent_restarts", text, path, since=first.at)
+
+
+def advice_on_giving_up(root: WireSupervisor) -> str:
+    """Returns the end of the message of a root that has given up, or "" if there is no advice."""
+    must_exit = any(spec.essential or spec.significant for _, spec, _ in walk(root))
+    has_own_limit = root.max_restarts != WireSupervisor(root.id).max_restarts
+    if root.production or (must_exit and has_own_limit):
+        return ""
+    return "; to allow more restarts, add `production: true` at the top of the tree"

@@ -222,6 +222,7 @@ class StopWaiting(msgspec.Struct, frozen=True):
     """Handle other inputs while this child starts, as if it had a readiness probe.
 
     The child is a supervisor that may never start, so a deploy or the node's stop must not wait.
+    With `production: true`, neither must restarts and requests.
     """
 
     key: int

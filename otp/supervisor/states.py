@@ -74,12 +74,14 @@ def rows(supervisor: RunningSupervisor) -> list[ProcessInfo]:
         child.id: 60.0 * next_run(child.schedule, child.timezone, minute)
         for child in supervisor.scheduled()
     }
+    awaited = supervisor._machine.awaited_siblings()
     for entry in supervisor.entries():
         inner = supervisor.supervisor_of(entry)
         if inner is not None:
             found += rows(inner)
         else:
-            found.append(_child_row(supervisor, entry, specs.get(entry.id), next_runs))
+            siblings = awaited.get(entry.key, [])
+            found.append(_child_row(supervisor, entry, specs.get(entry.id), next_runs, siblings))
     return found
 
 
@@ -88,6 +90,7 @@ def _child_row(
     entry: ChildEntry,
     declared: WireChild | WireSupervisor | None,
     next_runs: dict[str, float],
+    awaited_siblings: list[str],
 ) -> ProcessInfo:
     """The row of one child. Its `declared` spec is used while it has no process."""
     process = supervisor.process_of(entry)
@@ -130,6 +133,7 @@ def _child_row(
         start_method=process.start_method if process else "",
         start_reason=process.start_reason if process else "",
         skips_runs=id in next_runs and not supervisor.has_started,
+        waits_for=tuple(awaited_siblings),
     )
     is_stopping = process is not None and (process.stopping or process.is_draining)
     status = state_name(row, is_stopping=is_stopping, by_request=id in supervisor._paused)

@@ -19,11 +19,12 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="a single seed prints its story")
     parser.add_argument("--part", choices=PARTS, help="default: both")
+    parser.add_argument("--production", action="store_true", help="trees with `production: true`")
     arguments = parser.parse_args()
     parts = [arguments.part] if arguments.part else list(PARTS)
     if arguments.seeds == 1:
         for part in parts:
-            PARTS[part](arguments.seed)
+            PARTS[part](arguments.seed, production=arguments.production)
         return 0
 
     seen: Counter[str] = Counter()
@@ -32,7 +33,7 @@ def main() -> int:
         story: list[str] = []
         try:
             for part in parts:
-                seen += PARTS[part](seed, tell=story.append)
+                seen += PARTS[part](seed, tell=story.append, production=arguments.production)
         except Exception as error:  # a crash of the node also loses the way back
             print(
                 f"--seed {seed} --part {part}: {error!r}, after", *story[-1:], sep="\n", flush=True

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from otp.spec.groups import GROUP_STRATEGIES
-from tests.going_back.draws import LIFETIMES, MIGRATION, Release, Tree, draw_tree
+from tests.going_back.draws import LIFETIMES, MIGRATION, Release, Tree, draw_tree, use_production
 from tests.going_back.judge import COMMANDS_MAX, WayBackLost, Words, commands_in
 from tests.going_back.simulated import LOAD_SECONDS, SimulatedSite, in_new_project
 
@@ -204,7 +204,9 @@ class Operator:
         return self._serves()
 
 
-def play(seed: int, tell: Callable[[str], None] = print) -> Counter[str]:
+def play(
+    seed: int, tell: Callable[[str], None] = print, *, production: bool = False
+) -> Counter[str]:
     """Returns what the seed has tried. Raises AssertionError."""
     choices = random.Random(seed)
     tree = draw_tree(choices, slowness=1.0)
@@ -214,6 +216,8 @@ def play(seed: int, tell: Callable[[str], None] = print) -> Counter[str]:
     if "children" in first and first["children"][0]["id"] == MIGRATION:
         first["give_up"] = "wait 1m"
 
+    if production:
+        use_production(tree)
     with in_new_project(seed) as folder:
         site = SimulatedSite(folder, tree, load_seconds=choices.choice(LOAD_SECONDS))
         site.migration_seconds = choices.choice(MIGRATION_SECONDS)

@@ -96,6 +96,17 @@ def draw_tree(choices: random.Random, *, slowness: float) -> Tree:
     return Tree(root, addresses, has_migration, is_strict=has_migration and choices.random() < 0.5)
 
 
+def use_production(tree: Tree) -> None:
+    """Replaces all limits of restarts by `production: true`."""
+    tree.fields["production"] = True
+    specs = [tree.fields]
+    while specs:
+        spec = specs.pop()
+        specs += spec.get("children", ())
+        for name in ("max_restarts", "backoff", "give_up"):
+            spec.pop(name, None)
+
+
 def _addresses(supervisor: Fields, prefix: str) -> Iterator[tuple[str, list[str]]]:
     for child in supervisor["children"]:
         address = prefix + child["id"]

@@ -37,7 +37,7 @@ from otp.spec import encode, loader
 from otp.supervisor.releases.file import ReleaseFile
 from otp.supervisor.releases.manager import OnDisk
 from otp.supervisor.spawner import ChildProcess, ProcessState
-from tests.going_back.draws import MIGRATION, Release, Tree, draw_tree
+from tests.going_back.draws import MIGRATION, Release, Tree, draw_tree, use_production
 from tests.going_back.judge import Judge
 from tests.otp.updates.simulated_node import (
     CRASH,
@@ -404,10 +404,14 @@ def in_new_project(seed: int) -> Iterator[Path]:
         yield top / "shop"
 
 
-def play(seed: int, tell: Callable[[str], None] = print) -> Counter[str]:
+def play(
+    seed: int, tell: Callable[[str], None] = print, *, production: bool = False
+) -> Counter[str]:
     """Returns what the seed has tried. Raises AssertionError."""
     choices = random.Random(seed)
     tree = draw_tree(choices, slowness=1.0)
+    if production:
+        use_production(tree)
     with in_new_project(seed) as folder:
         site = SimulatedSite(folder, tree, load_seconds=choices.choice(LOAD_SECONDS))
         judge = Judge(site, tree, choices, tell)

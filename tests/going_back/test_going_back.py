@@ -103,3 +103,11 @@ def test_the_judge_notices_a_dead_end(monkeypatch, owner, name, mistake, problem
 
     with pytest.raises(AssertionError, match=problem):
         play(BAD_DAYS, bad_days)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("part", [simulated, bad_days])
+def test_production_trees_never_lose_the_way_back(part):
+    for seed in range(1, 21):
+        print(f"python -m tests.going_back --production --seed {seed}")
+        part.play(seed, tell=ignore, production=True)

@@ -33,7 +33,7 @@ def test_the_status_and_the_alert_name_the_child_that_made_its_supervisor_give_u
     assert not found.warnings
     problems = problems_of(found)
     assert problems.keys() == {"shop/app/migrate: down", "shop/app/worker: down"}
-    assert problems["shop/app/worker: down"] == f"shop/app/worker: waiting; {note}"
+    assert problems["shop/app/worker: down"] == f"shop/app/worker: waiting for migrate; {note}"
 
     gate.touch()
     eventually(lambda: node.status().ok)

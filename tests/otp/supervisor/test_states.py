@@ -2,7 +2,8 @@
 
 import pytest
 
-from otp.core.requests import StopChild
+from otp.client.control.view import state_text
+from otp.core.requests import RestartChild, StopChild
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
 from otp.supervisor import states
 from otp.supervisor.running import Child
@@ -95,3 +96,21 @@ def test_a_child_stays_with_the_supervisor_of_its_look_up():
     node.spawner.exit(before.process, CRASH)
     node.settle()
     assert not before.is_active and node.supervisors.child("inner/a").is_active
+
+
+@pytest.mark.parametrize(("parallel", "whom"), [(False, "db"), (True, "db, queue")])
+def test_a_waiting_child_says_for_whom(parallel, whom):
+    needed = ("cache", "db", "queue")
+    children = [WireChild(id, health=PROBED) for id in needed]
+    children.append(WireChild("web", depends_on=needed if parallel else ()))
+    app = WireSupervisor("app", tuple(children), parallel=parallel, give_up=60.0, autostart=False)
+    node = node_with(app)
+    node.spawner.is_broken = lambda process: process.spec.id != "cache"
+    node.supervisors.request("/", RestartChild("app"), ignore)
+    for _ in range(20):
+        node.reactor.step()
+
+    rows = states.rows(node.supervisors.root)
+
+    assert (rows[-1].status, state_text(rows[-1], 0.0)) == ("waiting", f"waiting for {whom}")
+    assert all(bool(row.waits_for) == row.waits for row in rows)
