@@ -22,17 +22,19 @@ from otp.cli.command import (
     complain,
     connection_to,
     count,
+    is_guessed,
     node_arguments,
     paint,
     print_lines,
     run_dir,
     shares_pipe,
 )
+from otp.client import project
 from otp.client.client import Channel
 from otp.client.control.history import PathFilter
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line, plain
-from otp.client.run_dir import exit_text, socket_in
+from otp.client.run_dir import choose, exit_text, socket_in
 from otp.core import marker, phrases
 from otp.core.errors import OtpError, Undecodable
 from otp.core.reports import AnyReport, ChildExited, ChildStartFailed, GaveUp, NodeFault, Report
@@ -199,6 +201,7 @@ def _logs(arguments: argparse.Namespace) -> None:
     notes: list[str] = []
     if not folder:
         try:
+            _require_own_project(arguments)
             node = run_dir(arguments, exited=True)
         except OtpError as problem:
             folder, notes = _stopped_node(arguments, problem)
@@ -243,12 +246,24 @@ def _logs(arguments: argparse.Namespace) -> None:
         _follow(follower, unfinished, is_wanted, printer, node)
 
 
+def _require_own_project(arguments: argparse.Namespace) -> None:
+    """Raises OtpError if the only node would stand in for a project that has logs of its own."""
+    if not is_guessed(arguments) or project.own_node():
+        return
+    only = marker.read(choose(None).run_dir)
+    if only and only.file:
+        from otp.client import stopped_logs  # only here, since YAML is slow to import
+
+        if stopped_logs.hidden_by(only):
+            raise OtpError("no node is running for this project")
+
+
 def _stopped_node(arguments: argparse.Namespace, problem: OtpError) -> tuple[str, list[str]]:
     """Returns the log folder that a stopped node has left, and notes on it. Raises OtpError."""
     from otp.client import stopped_logs  # only here, since YAML is slow to import
 
     best, *others = stopped_logs.find(arguments.name or os.environ.get("OTP_NODE"), problem)
-    notes = [f"found no running node {best.name}; these are its logs in {best.folder}"]
+    notes = [f"these are the logs that node {best.name} has left in {best.folder}"]
     for folder, name in others:
         notes.append(f"for other logs, of node {name}, use --dir {shlex.quote(folder)}")
     return best.folder, notes

@@ -140,7 +140,7 @@ def choose_unnamed(file: str = "", say: Callable[[str], object] = lambda text: N
 
     # A command with the FILE of another project may mean that project, or the one of this folder.
     projects = {find(), project}
-    if "" in projects or any(_is_inside(mark.file, one) for one in projects):
+    if "" in projects or any(is_inside(mark.file, one) for one in projects):
         return node
 
     from otp.client.only_node import Verdict, verdict_for  # only here, since YAML is slow to import
@@ -184,12 +184,12 @@ def _dead_node(project: str, other: FoundNode) -> FoundNode | None:
     # A program, a module or a deployed copy of the file may have started it.
     names = {tree.name for tree in literal_tree.read(project)} - {"", NodeOptions().name}
     for node, mark in gone:
-        if not mark.is_project and (node.name in names or _is_inside(mark.file, project)):
+        if not mark.is_project and (node.name in names or is_inside(mark.file, project)):
             return node
     return None
 
 
-def _is_inside(file: str, project: str) -> bool:
+def is_inside(file: str, project: str) -> bool:
     """Whether a file lies in the folder of this project's file, or in a folder linked there."""
     if not file:
         return False

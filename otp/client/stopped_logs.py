@@ -65,6 +65,19 @@ def find(name: str | None, problem: OtpError) -> list[Kept]:
     raise OtpError(f"{problem}; to read the log folder of a stopped node, use --dir")
 
 
+def hidden_by(other: marker.Marker) -> bool:
+    """Whether this project has a default folder, and the node `other` runs another project's file.
+
+    Commands fall back to the only node, but its logs would not explain why this project is down.
+    A written `dir` does not count, since a checkout has the same one as the deployed node.
+    """
+    file = _project_file()
+    if not file or project.is_inside(other.file, file):
+        return False
+    own = [folder for folder, owner in _default_folders()[0] if _is_of(owner, file)]
+    return bool(own) and other.log_dir not in own
+
+
 def _project_file() -> str:
     """Returns the tree file of this folder's project, which may be part of a release, or ""."""
     with suppress(FileNotFoundError):  # this folder was deleted

@@ -123,6 +123,15 @@ def test_projects_and_names_are_kept_apart(tmp_path, logs_in):
     is_one_line(logs_in(a.parent, "--name", "other"), 1)
 
 
+def test_the_node_of_another_copy_does_not_hide_the_logs(tmp_path, logs_in):
+    a, b = tree_in(tmp_path / "a"), tree_in(tmp_path / "b")
+    ran(a, "of a")
+    ran(b, "of b")
+    marker.record_exit(configure(b).run_dir, "it gave up", ())
+    assert logs_in(a.parent).stdout == "web | of a\n"
+    assert "it gave up" in logs_in(b.parent).stderr
+
+
 @pytest.mark.parametrize(("name", "node"), [("current", "{}"), ("live", "{release: .}")])
 def test_releases_behind_a_link_share_a_folder(tmp_path, logs_in, name, node):
     link = tmp_path / "shop" / name
