@@ -10,8 +10,7 @@ data:
       name: "${POD}"
       cluster: {kubernetes: prod, discover: true}
       metrics: "0.0.0.0:9464"
-    backoff: {initial: 1s}
-    give_up: "wait 1m"
+    production: true
     children:
       - {id: report, command: [date], schedule: "* * * * *", singleton: true}
 ---

@@ -1,9 +1,7 @@
 # Download the weights, then type `otp run` in this folder. See docs/otp/libraries.md#serve-a-model.
 id: model
 node: {name: model, release: .}
-max_restarts: 10
-backoff: {initial: 1s}
-give_up: "wait 1m"
+production: true
 children:
   - {id: embedder, start: "embedder:Embedder", pool: {size: 2, queue_max: 64}}
   - id: web

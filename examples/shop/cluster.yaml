@@ -7,9 +7,8 @@ node:
   peers: {shop1: "127.0.0.1:7001", shop2: "127.0.0.1:7002", shop3: "127.0.0.1:7003"}
   tls: {ca: certs/ca.pem, cert: "certs/shop${N}.pem", key: "certs/shop${N}.key"}
   cluster: {records_file: "${DATA:-data}/cluster.sqlite"}
-max_restarts: 10
+production: true
 backoff: {initial: 100ms, max: 1s}
-give_up: wait 5s
 children:
   - id: shows
     start: "shop:Show"

@@ -1,9 +1,8 @@
 # Type `otp run` in this folder, and open http://127.0.0.1:8000. The guide is docs/otp/shop.md.
 id: shop
 node: {name: shop, release: .}
-max_restarts: 10
+production: true
 backoff: {initial: 100ms, max: 1s}
-give_up: wait 5s
 children:
   - {id: shows, start: "shop:Show", durable: {dir: "${DATA:-data}/shows", protect: "${PROTECT:-false}", shards: 2}}
   - {id: orders, start: "shop:Order", durable: {dir: "${DATA:-data}/orders", protect: "${PROTECT:-false}", shards: 2}}

@@ -24,7 +24,6 @@ NOT_FOR_PRODUCTION = {
         "Watch a failure escalate",
     ],
     # These show one field or child, which readers add to their own tree.
-    "docs/otp/production.md": ["Run a command"],
     "docs/otp/libraries.md": ["Django", "Run code in each worker"],
     "docs/otp/durable-operations.md": ["Schedule backups", "Test a restore"],
     "docs/otp/durable.md": ["Shards", "After a start or a restore"],
@@ -33,8 +32,10 @@ NOT_FOR_PRODUCTION = {
     "docs/otp/per-key.md": ["Options", "Other nodes"],
     "docs/otp/several-machines.md": ["Run Celery beat"],
 }
-"""The sections whose trees need neither field. Any other tree does, and so does a new one."""
+"""The sections whose trees need no protection. Any other tree does, and so does a new one."""
 REFERENCE = "docs/otp/fields.md"
+IMPORTED = "docs/otp/other-tools.md"
+"""Its tree is the importer's, which writes the limits of the old tool."""
 DEMO = "examples/stack/supervisors.yaml"
 
 
@@ -76,8 +77,11 @@ def unprotected(supervisor):
 
 
 @pytest.mark.parametrize("place", OFFERED)
-def test_a_tree_for_production_has_backoff_and_give_up(place):
-    assert [*unprotected(OFFERED[place])] == []
+def test_a_tree_for_production_says_so(place):
+    if place.startswith(IMPORTED):
+        assert [*unprotected(OFFERED[place])] == []
+    else:
+        assert OFFERED[place].get("production") is True
 
 
 def test_trees_are_found_in_guides_examples_and_manifests():

@@ -12,7 +12,6 @@ import shutil
 import subprocess
 import sys
 import time
-import urllib.request
 from contextlib import ExitStack
 from functools import partial
 
@@ -20,8 +19,7 @@ import pytest
 import yaml
 
 import otp
-from otp.core.reports import BACKOFF
-from tests.docs.recipes import BANK, SECONDS_MAX, machine, recipe, wait_until
+from tests.docs.recipes import BANK, machine, recipe, wait_until
 from tests.otp.alerts.monitor import Monitor
 from tests.support import etcd, kubernetes_server
 from tests.support.kubernetes_proxy import LOSE_REQUEST, api_proxy
@@ -178,32 +176,6 @@ def test_logrotate_loses_no_line_of_a_program_that_keeps_writing(machine):
     oldest = gzip.decompress(log.with_name("web.log.2.gz").read_bytes()).decode()
     lines = (oldest + log.with_name("web.log.1").read_text() + log.read_text()).splitlines()
     assert lines == [*map(str, range(len(lines)))]
-
-
-# ---------------------------------------------------------------- nested supervisors
-
-
-def test_the_web_server_of_the_nested_tree_keeps_answering_beside_a_crashing_worker(machine):
-    port = ports_in_a_row(1)
-    machine.write_tree(recipe("supervision-trees.md", "gunicorn").replace("8000", str(port)))
-    machine.install("redis-server", "echo Ready to accept connections; exec sleep 1000")
-    machine.install("python", "echo migrate >> starts")
-    serve = f"{sys.executable} -m http.server --bind 127.0.0.1 {port}"
-    machine.install("gunicorn", f"echo web >> starts; exec {serve}")
-    machine.install("rq", "echo worker >> starts; sleep 0.1; exit 1")
-    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    assert machine.type("otp check") == "ok: 5 children\n"
-    machine.type("otp run -d")
-
-    def has_reached_the_limit():
-        browser.open(f"http://127.0.0.1:{port}/", timeout=SECONDS_MAX).close()
-        reports = map(json.loads, machine.type("otp events --json").splitlines())
-        return any(one["type"] == "RestartDelayed" and one["text"] != BACKOFF for one in reports)
-
-    wait_until(has_reached_the_limit)
-
-    assert has_reached_the_limit()
-    assert (machine.folder / "starts").read_text().split() == ["migrate", "web", *["worker"] * 4]
 
 
 # ---------------------------------------------------------------- files that replace good ones

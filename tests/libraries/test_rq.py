@@ -1,4 +1,4 @@
-"""The RQ worker of docs/otp/deploy.md is deployed while it runs a long job."""
+"""The RQ worker of docs/otp/run-your-programs.md is deployed while it runs a long job."""
 
 import json
 import shutil
@@ -33,9 +33,11 @@ def test_a_worker_finishes_its_job_before_it_gets_the_new_release(machine, redis
     import redis
     import rq
 
-    tree = yaml.safe_load(recipe("deploy.md", ".venv/bin/rq"))
-    tree["children"] = [child for child in tree["children"] if child["id"] == "worker"]
-    tree["children"][0]["replicas"] = 1  # RQ can take a minute to stop each one
+    tree = yaml.safe_load(recipe("run-your-programs.md", ".venv/bin/rq"))
+    _redis, app = tree["children"]
+    (worker,) = (child for child in app["children"] if child["id"] == "worker")
+    worker["replicas"] = 1  # RQ can take a minute to stop each one
+    tree["children"] = [app | {"children": [worker]}]
     machine.write_tree(json.dumps(tree))
     (machine.folder / ".env").write_text(f"RQ_REDIS_URL={redis_url}\n")
     for number in (1, 2):

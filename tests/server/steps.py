@@ -14,7 +14,7 @@ from tests.server.visitors import CADDY_ROOT, Vote, customers, deposit, visit
 from tests.system.singletons.witness import Start, violations
 
 SYSTEMD_GUIDE = "docs/otp/systemd-and-containers.md"
-DEPLOY_GUIDE = "docs/otp/deploy.md"
+FIRST_GUIDE = "docs/otp/run-your-programs.md"
 CLUB_GUIDE = "docs/elections/one-server.md"
 CLUB_ANSWERS = "curl --silent --fail --output /dev/null http://127.0.0.1:7480/health"
 BLOG = """\
@@ -59,7 +59,7 @@ def system_unit(guest: Guest) -> None:
     _commit(admin, version=1)
     admin.run("git clone -q ~/origin repo")
     # The shop has no libraries of its own.
-    script = re.sub(r"uv sync .*\n", "", _block(DEPLOY_GUIDE, "git -C repo fetch"))
+    script = re.sub(r".*pip install .*\n", "", _block(FIRST_GUIDE, "git -C repo fetch"))
     admin.run("cat >deploy.sh; sh deploy.sh", stdin=script)
     _install(admin, _command(SYSTEMD_GUIDE, "install-service --system"))
     _expect(visit(guest, "shop").json(), {"balance": 0, "web": 1, "worker": 1})
@@ -109,7 +109,7 @@ def deploy(guest: Guest) -> None:
 def user_unit(guest: Guest) -> None:
     """A user without sudo can run a tree as a service."""
     guest.blogger.run("cat >supervisors.yaml", stdin=BLOG)
-    _install(guest.blogger, _command(SYSTEMD_GUIDE, "otp install-service supervisors.yaml"))
+    _install(guest.blogger, _command(FIRST_GUIDE, "otp install-service supervisors.yaml"))
     visit(guest, "blog")
 
 

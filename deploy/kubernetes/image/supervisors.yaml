@@ -6,9 +6,9 @@ node:
   tls: {ca: /tls/ca.crt, cert: /tls/tls.crt, key: /tls/tls.key}
   cluster: {kubernetes: prod, discover: true}
   metrics: "0.0.0.0:9464" # also serves /ready
-max_restarts: 10
+  logs: {dir: /tmp/logs} # by default, they could fill the volume of the durable data
+production: true
 backoff: {initial: 100ms, max: 1s}
-give_up: wait 5s
 children:
   - id: shows
     start: "shop:Show"

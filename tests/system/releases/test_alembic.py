@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 import subprocess
 import sys
@@ -11,7 +12,7 @@ import pytest
 import yaml
 
 from tests.support.ports import free_ports
-from tests.system.releases.test_guide import blocks
+from tests.system.releases.test_guide import GUIDE, blocks, release_tree
 
 pytestmark = pytest.mark.long
 
@@ -40,9 +41,12 @@ def release(project, name, revisions):
 def test_the_guides_tree_boots_after_a_rollback_past_a_migration(project):
     release(project, "1", "a")
     (project.folder / "current").symlink_to("releases/1")
-    tree = yaml.safe_load(*blocks("Go back", "yaml"))
-    tree["children"][1]["socket"] = f"127.0.0.1:{free_ports(1)[0]}"
-    tree["children"][1]["env"] = {"HOME": str(project.folder)}  # for gunicorn's control socket
+    tree = release_tree(free_ports(1)[0])
+    migrate, web, _worker = tree["children"]
+    migrate |= yaml.safe_load(re.search(r"`(command: .*migrate.py\])`", GUIDE)[1])
+    web["command"][-1] = "shop:app"
+    tree |= {"children": [migrate, web], "update": {"stable_for": 0}}
+    (project.folder / ".env").write_text(f"HOME={project.folder}")  # for gunicorn's control socket
     (project.folder / "supervisors.yaml").write_text(yaml.safe_dump(tree))
     node = project.run()
 

@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from otp.testing import eventually
+from tests.docs.recipes import recipe
 from tests.support.ports import ports_in_a_row
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases.commits import commit_all
@@ -132,8 +133,12 @@ def publish(project, version):
 
 
 def release_tree(port):
-    (tree,) = blocks("Use release folders", "yaml")
-    return re.sub(r"[\d.]+:8000", f"127.0.0.1:{port}", tree)
+    """Returns the group `app` of "Run your programs", on which this guide builds, as a root."""
+    text = recipe("run-your-programs.md", "production: true").replace("8000", str(port))
+    tree = yaml.safe_load(text)
+    del tree["node"]["alerts"]
+    _redis, app = tree.pop("children")
+    return app | tree
 
 
 def page(port):
@@ -145,9 +150,8 @@ def page(port):
 def test_a_release_that_answers_500_is_undone(project):
     """The child `web` is as in the guide, with its times. Only gunicorn is a stand-in."""
     port = ports_in_a_row(1)
-    tree = yaml.safe_load(release_tree(port))
+    tree = release_tree(port)
     (web,) = (child for child in tree.pop("children") if child["id"] == "web")
-    del tree["node"]["python"]
     (project.folder / ".env").touch()
     for version in (41, 42):
         folder = project.release(version)
@@ -182,9 +186,13 @@ def test_release_folders_with_git_and_uv(project):
     }
     port = ports_in_a_row(1)
     tree = release_tree(port)
-    tree = tree.replace("redis-server", "sleep, '1000'").replace("stable_for: 5s", "stable_for: 0")
-    (project.folder / "supervisors.yaml").write_text(tree + "update: {stable_for: 0}")
-    (project.folder / "deploy.sh").write_text(*blocks("Use release folders", "sh"))
+    actors = yaml.safe_load(*blocks("Use release folders", "yaml"))
+    tree["children"] += actors.pop("children")
+    tree |= actors | {"update": {"stable_for": 0}}
+    (project.folder / "supervisors.yaml").write_text(yaml.safe_dump(tree))
+    (with_uv,) = re.findall(r"`(uv sync .*)`", GUIDE)
+    script = recipe("run-your-programs.md", "git -C repo fetch")
+    (project.folder / "deploy.sh").write_text(re.sub(r".*pip install.*", with_uv, script))
     (project.folder / ".env").touch()
 
     def versions():
@@ -196,7 +204,7 @@ def test_release_folders_with_git_and_uv(project):
     assert versions() == {41}
 
     publish(project, 42)
-    type_commands(project, "Use release folders")
+    assert "replaced, state handed over" in shell(project, "sh deploy.sh")
     assert versions() == {42}
     assert "already runs" in shell(project, "sh deploy.sh")
 
