@@ -124,6 +124,8 @@ def _reload(arguments: argparse.Namespace) -> int:
 def _last_line(changes: int, diff: Diff) -> str:
     """Sums up a reload. It repeats the need for a restart, since stderr is easy to overlook."""
     text = f"done: {changes} change{'' if changes == 1 else 's'}" if changes else "no changes"
+    if diff.changes_production:
+        return f"{text} to children; restart the node to complete the change of `production`"
     if option_notes(diff.declared, diff.options):
         return f"{text} to children; restart the node to apply the changes under `node:`"
     return text

@@ -15,7 +15,8 @@ from typing import Any, Literal
 import msgspec
 
 from otp.cli.command import Command, print_answer
-from otp.spec import tree
+from otp.spec import production, tree
+from otp.spec.loader import EXTENSION
 from otp.spec.rules import DURATION, SIZE, TEXTS, VARIABLE, Schema, rules_of
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
@@ -44,6 +45,8 @@ def schema() -> Schema:
         "title": "otp supervision tree",
         "description": "`otp check` catches errors that this schema cannot.",
         **root,
+        "properties": root["properties"] | {production.KEY: _SCALARS[bool] | {"default": False}},
+        "patternProperties": {f"^{EXTENSION}": {}},
         "$defs": dict(sorted(definitions.items())),
     }
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from otp.cli.command import OK, Command, UsageError, complain, print_answer, print_lines
+from otp.cli.command import OK, Command, UsageError, add_notes, complain, print_answer, print_lines
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
 from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
 from otp.client.control.variables import Variables
@@ -26,7 +26,8 @@ from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value
 from otp.spec import environment
-from otp.spec.tree import ChildSpec, NodeOptions, Supervisor, paths
+from otp.spec.nesting import has_default_limits
+from otp.spec.tree import ChildSpec, NodeOptions, Supervisor, inherited, paths
 
 GIVEN = frozenset(["HOME", "LANG", "LOGNAME", "PATH", "SHELL", "USER"])
 """Environment variables that systemd sets itself."""
@@ -55,6 +56,7 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
     programs: list[str]
     used_paths: tuple[str, ...]
     stop_seconds: float
+    has_default_limits: bool = False
 
     @classmethod
     def of(cls, tree: Supervisor) -> TreeSummary:
@@ -66,6 +68,7 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
             programs=list(dict.fromkeys(programs(tree))),
             used_paths=tuple(used_paths(tree)),
             stop_seconds=stop_seconds(tree),
+            has_default_limits=has_default_limits(tree),
         )
 
 
@@ -200,7 +203,7 @@ _CALL = re.compile(
 
 def programs(tree: Supervisor) -> Iterator[str]:
     """Yields the programs that are looked for in PATH, also those in `sh -c`."""
-    for _, spec in paths(tree):
+    for _, spec in paths(inherited(tree)):
         if not isinstance(spec, ChildSpec) or not spec.command or "PATH" in spec.env:
             continue
         name, *rest = spec.command
@@ -307,6 +310,12 @@ def _install(arguments: argparse.Namespace) -> None:
     if volumes := ", ".join(service.required_volumes()):
         advice = "if the tree can run without one, add --optional-volume FOLDER"
         complain(OK, f"otp: the service only starts with these volumes: {volumes}; {advice}")
+    if tree.has_default_limits:
+        advice = f"add `production: true` at the root of {arguments.file}"
+        if not os.path.isfile(arguments.file):
+            advice = "raise `max_restarts`, or use `otp.load` on a file with `production: true`"
+        risk = "with the default limits, two quick crashes of a child also stop its siblings"
+        add_notes(arguments, f"{risk}: {advice}")
     if arguments.print:
         print_lines(text.rstrip())
         return

@@ -1,16 +1,63 @@
-"""Finds nested supervisors that seem to inherit `backoff` and `give_up`, but do not."""
+"""Finds supervisors that give up sooner than the tree's author probably expects."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from otp.core.errors import Problem
-from otp.spec.tree import Supervisor, give_up_seconds
+from otp.spec import production
+from otp.spec.tree import ProductionRoot, Spec, Supervisor, give_up_seconds, supervisors
+
+_DEFAULT = Supervisor("default")
+
+
+def has_default_limits(tree: Supervisor) -> bool:
+    """Whether two quick crashes end a supervisor, which `production: true` would prevent."""
+    return not isinstance(tree, ProductionRoot) and any(
+        spec.give_up == "exit" and _allows_one_restart(spec) for _, spec in supervisors(tree)
+    )
+
+
+def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
+    """Yields each supervisor that prepares for crash loops, but gives up at the second crash."""
+    for path, spec in supervisors(tree):
+        if not _allows_one_restart(spec):
+            continue
+        wait = give_up_seconds(spec.give_up) or 0.0
+        if wait > float(spec.max_seconds):  # a shorter one is as good as a backoff
+            effect = f"keeps a child down for {wait:g} s"
+        elif spec.backoff is not None and not wait:
+            effect = "stops all its children, despite `backoff`"
+        else:
+            continue
+        cause = f"`max_restarts` is 1, so a second crash within {spec.max_seconds:g} s"
+        yield Problem(f"{cause} {effect}: {_remedy(spec)}", path=path)
+
+
+def _allows_one_restart(spec: Supervisor) -> bool:
+    """Whether OTP's limit applies to a child. Only a permanent supervisor is meant to stay up."""
+    return (
+        (spec.max_restarts, spec.max_seconds) == (_DEFAULT.max_restarts, _DEFAULT.max_seconds)
+        and spec.restart == "permanent"
+        and any(map(_can_use_up_limit, spec.children))
+    )
+
+
+def _can_use_up_limit(child: Spec) -> bool:
+    if child.restart not in ("permanent", "transient"):
+        return False
+    if isinstance(child, Supervisor):
+        return child.give_up == "exit"
+    if child.schedule:
+        return child.restart == "transient"
+    return not (child.pool or child.per_key or child.durable)
 
 
 def unprotected_supervisors(tree: Supervisor) -> Iterator[Problem]:
     """Yields each `one_for_one` supervisor with neither field, below one that has any of them."""
-    return _below(tree, tree.id, "", [])
+    # With `production: true`, such a supervisor has opted out.
+    if not isinstance(tree, ProductionRoot):
+        yield from _below(tree, tree.id, "", [])
 
 
 def _below(parent: Supervisor, path: str, source: str, fields: list[str]) -> Iterator[Problem]:
@@ -22,9 +69,11 @@ def _below(parent: Supervisor, path: str, source: str, fields: list[str]) -> Ite
     for child in parent.children:
         if not isinstance(child, Supervisor):
             continue
+        if child.restart != "permanent":  # a crash loop below it is meant to end for good
+            continue
         child_path = f"{path}/{child.id}"
         if fields and _needs(child, fields):
-            yield Problem(_advice(source, fields), path=child_path)
+            yield Problem(f"{_effect(source, fields)}: {_remedy(child)}", path=child_path)
         yield from _below(child, child_path, source, fields)
 
 
@@ -46,12 +95,27 @@ def _needs(supervisor: Supervisor, fields: list[str]) -> bool:
     return any(child.backoff is None for child in supervisor.children)
 
 
-def _advice(source: str, fields: list[str]) -> str:
+def _effect(source: str, fields: list[str]) -> str:
     names = " and ".join(f"`{field}`" for field in fields)
     effect = "restarts without a pause"
     if "give_up" in fields:
         effect = "makes it give up and stop its healthy children too"
     return (
         f"this supervisor does not inherit {names} from {source}, so a child that keeps crashing "
-        f"{effect}: set {names} here as well"
+        f"{effect}"
     )
+
+
+def _remedy(spec: Supervisor) -> str:
+    """Names all fields that the supervisor lacks, with the values of `production: true`."""
+    fields = {
+        name: value
+        for name, value in production.LIMITS.items()
+        if getattr(spec, name) == getattr(_DEFAULT, name)
+    }
+    if spec.backoff is None:
+        fields["backoff"] = production.backoff_text(production.BACKOFF)
+    if spec.give_up == "exit" and not production.must_exit(spec):
+        fields["give_up"] = production.GIVE_UP
+    listed = ", ".join(f"`{name}: {value}`" for name, value in fields.items())
+    return f"set {listed} here, or use `production: true` at the file's root and no `give_up` here"

@@ -37,6 +37,11 @@ def must_exit(supervisor: Supervisor) -> bool:
     return any(spec.essential or spec.significant for _, spec in paths(supervisor))
 
 
+def backoff_text(backoff: Backoff) -> str:
+    """Returns the two fields of a checked `backoff` that the line sets, as YAML."""
+    return f"{{initial: {backoff.initial:g}s, max: {backoff.max:g}s}}"
+
+
 def _supervisor(spec: Supervisor, written: dict[str, Any]) -> Supervisor:
     fields = asdict(spec)
     fields["children"] = [

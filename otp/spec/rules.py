@@ -102,6 +102,17 @@ def choice(title: str, words: Any) -> Rule:
     return Rule(problem)
 
 
+def with_translations(rule: Rule, advice: Mapping[str, str]) -> Rule:
+    """Adds our form to the message for a word of other tools, also in "on-failure:3"."""
+
+    def problem(value: Any) -> str | None:
+        message = rule(value)
+        ours = advice.get(value.partition(":")[0]) if isinstance(value, str) else None
+        return f"{message}; {ours}" if message and ours else message
+
+    return Rule(problem, rule.schema)
+
+
 _SHELL = re.compile(r"""['"`$&|;<>(){}\\]|[^ -~]""")
 _PLAIN = re.compile(r"[A-Za-z/_.-][\w/.=+-]*")
 

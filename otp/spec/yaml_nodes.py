@@ -184,6 +184,18 @@ def choose(documents: list[yaml.Node], file: str, tree: str | None) -> yaml.Node
     raise _error(f"the file has {len(full)} trees: choose {available} with `tree`", file)
 
 
+def without_keys(document: yaml.Node, prefix: str) -> yaml.Node:
+    """Drops the root's keys with this prefix. Aliases of their values still work."""
+    if not isinstance(document, yaml.MappingNode):
+        return document
+    kept = [
+        (key, value)
+        for key, value in document.value
+        if not (isinstance(key, yaml.ScalarNode) and key.value.startswith(prefix))
+    ]
+    return yaml.MappingNode(document.tag, kept, document.start_mark, document.end_mark)
+
+
 def _id(document: yaml.Node) -> str:
     pairs = document.value if isinstance(document, yaml.MappingNode) else []
     return next((str(value.value) for key, value in pairs if key.value == "id"), "?")

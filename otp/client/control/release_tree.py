@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from otp.client.control.node_code import is_ours, node_environ, searching
 from otp.client.control.older_nodes import declared_by, require_known_fields
+from otp.client.control.production import production_notes
 from otp.client.control.release_tree_job import OF_RELEASE, Reading, ReleaseTree, read, verify
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
@@ -132,9 +133,10 @@ def _given(tree: Supervisor, declared: Declared, code: Code, setting: Setting) -
         check_for_start(tree, {**place, "preload": None if options else declared.preload}, environ)
         new = encode_for(declared, RunOptions.of(declared.fixed).applied_to(tree))
     new = align(expanded(declared.tree), new)
+    notes = production_notes(declared, tree)
     if options is None:  # `otp.start` may have had them
-        return ReleaseTree(new)
-    notes = option_notes(declared, options, applied=OF_RELEASE)
+        return ReleaseTree(new, notes)
+    notes += option_notes(declared, options, applied=OF_RELEASE)
     return ReleaseTree(new, notes, preload or None, options.setup)
 
 

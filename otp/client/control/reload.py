@@ -24,6 +24,7 @@ from otp.client.control.older_nodes import (
     has_updates,
     require_known_fields,
 )
+from otp.client.control.production import production_notes
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
@@ -95,6 +96,7 @@ class Diff(msgspec.Struct):
     notes: list[str]
     declared: Declared
     options: NodeOptions | None
+    changes_production: bool = False
 
     @property
     def changes(self) -> list[DiffLine]:
@@ -223,7 +225,8 @@ def compare(
         if origin and (folders := worker_folders(tree, origin.release)):
             text = f"the node does not look for modules in {folders[0]}"
             raise SpecError([Problem(f"{text}; restart the node to add this folder")])
-    notes = variables.notes(os.environ)
+    about_production = production_notes(declared, tree)
+    notes = variables.notes(os.environ) + about_production
     new = spelled_like(old, new, declared.folder)
     require_known_fields(control, new, sent)
     try:
@@ -250,7 +253,7 @@ def compare(
     notes += finished_jobs(old, changes, restarts)
     running = {row.path for row in rows if row.state != "undefined"}
     diff_lines = lines(old, new, changes, restarts, running.__contains__)
-    return Diff(sent, new, diff_lines, notes, declared, tree.node)
+    return Diff(sent, new, diff_lines, notes, declared, tree.node, bool(about_production))
 
 
 # ---------------------------------------------------------------- spelling

@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.node_code import is_ours, node_environ
+from otp.client.control.production import marked_like, production_notes
 from otp.client.control_connection import ControlConnection
 from otp.client.origin import OTP_VERSION, Origin
 from otp.core import importer, marker
@@ -63,7 +64,7 @@ def tree_conditions(
     if _differs(declared, tree):
         text = f"{file} has changed since it was loaded; see `otp diff`, then reload or deploy"
         yield Condition("changed_tree", text)
-    for text in option_notes(declared, tree.node):
+    for text in production_notes(declared, tree) + option_notes(declared, tree.node):
         yield Condition("changed_option", text)
 
 
@@ -115,6 +116,6 @@ def _differs(declared: Declared, tree: Supervisor) -> bool:
     try:
         new = expanded(encode.tree(tree, cluster_of(declared), imports=False))
         new = spelled_like(old, align(old, merged(old, new, with_code)), declared.folder)
-        return bool(plan(old, new))
+        return bool(plan(old, marked_like(declared, new)))
     except (OtpError, ValueError):  # such as an unknown user, or another root: `otp diff` says so
         return True

@@ -32,6 +32,7 @@ def problems(validator: Any, text: str) -> list[str]:
 
 
 GOOD = [
+    "id: root\nproduction: true\nx-a: [1]\nenv: {A: 1}",
     "id: root",
     "id: root\nchildren:",
     'id: root\nchildren: [{id: a, start: "m:C", args: {n: 1}}]',
@@ -48,6 +49,8 @@ GOOD = [
     "id: root\nnode: {name: a, listen: '127.0.0.1:7000', peers: {b: '127.0.0.1:7001'}}",
 ]
 BAD = [
+    "id: root\nchildren: [{id: a, children: [], production: true}]",
+    "id: root\nchildren: [{id: a, children: [], x-a: 1}]",
     "[]",
     "children: []",
     "id: a b",

@@ -26,7 +26,9 @@ from tests.otp.programs import SECONDS_MAX, Command
 from tests.support.forks import forks_with_threads
 from tests.support.systemd_units import verify_unit
 
-TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
+TREE = (
+    "id: shop\nmax_restarts: 5\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
+)
 ODD_NAME = '50% $HOME "tree".yaml'
 GENERATOR = Path("/usr/lib/systemd/user-environment-generators/30-systemd-environment-d-generator")
 """A program of systemd that reads files in the format of `EnvironmentFile`, and prints them."""
@@ -125,7 +127,7 @@ def test_a_service_finds_the_programs_that_the_shell_finds(
         "{id: b, command: [env, sleep, '1']}",
         "{id: c, command: [nowhere]}",
     ]
-    file.write_text(f"id: shop\nchildren: [{', '.join(children)}]\n")
+    file.write_text(f"id: shop\nproduction: true\nchildren: [{', '.join(children)}]\n")
     own = os.path.dirname(sys.executable)
     done = otp_main("install-service", "--print", str(file))
     assert f'"PATH={own}:{tmp_path}/node:{tmp_path}/shims:{SYSTEM_PATH}"\n' in done.stdout

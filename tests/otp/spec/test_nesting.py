@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 import yaml
 
 import otp
 from otp.cli.main import main
-from otp.spec.nesting import unprotected_supervisors
+from otp.spec.nesting import forgotten_limits, unprotected_supervisors
 from tests.docs.pages import ROOT, TREES
 
 BACKOFF = {"backoff": {"initial": "1s"}}
@@ -40,6 +41,8 @@ def advised(text):
         (({}, BOTH, {}), ["a/b/c"]),
         ((BOTH, {"strategy": "rest_for_one"}, {}), ["a/b/c"]),
         (({}, {}), []),
+        ((BOTH, {"restart": "never"}, {}), []),
+        (({"production": True}, {"give_up": "exit"}), []),
         ((BOTH, BACKOFF), []),
         ((BOTH, GIVE_UP), []),
         ((BOTH, {"strategy": "one_for_all"}), []),
@@ -63,12 +66,47 @@ def test_the_advice_leaves_the_exit_code_and_stdout_alone(tmp_path, capsys, monk
     assert main(["check", "tree.yaml", "--json"]) == 0
     answer = json.loads(capsys.readouterr().out)
     assert answer["ok"]
-    assert len(answer["warnings"]) == 1
+    assert [one["path"] for one in answer["warnings"]] == ["a/b", "a"]
+
+
+def all_advice(text):
+    tree = otp.loads(text, imports=False)
+    return [*unprotected_supervisors(tree), *forgotten_limits(tree)]
+
+
+@pytest.mark.parametrize(
+    ("levels", "paths"),
+    [
+        ((BOTH,), ["a"]),
+        ((BACKOFF,), ["a"]),
+        (({"production": True}, GIVE_UP), ["a/b"]),
+        ((BOTH, BOTH), ["a/b"]),
+        ((BOTH | {"max_restarts": 5},), []),
+        (({"give_up": "wait 1s"},), []),
+        (({}, BACKOFF | {"restart": "never"}), []),
+        ((BOTH | {"children": [WORKER | {"schedule": "@daily"}]},), []),
+    ],
+)
+def test_a_forgotten_max_restarts_gets_advice(levels, paths):
+    assert [one.path for one in all_advice(nested(*levels))] == paths
+
+
+@pytest.mark.parametrize("inner", [{}, {"children": [WORKER | {"essential": True}]}])
+def test_following_the_advice_equals_the_production_line(inner):
+    root = BOTH | {"max_restarts": 5}
+    (advice,) = all_advice(nested(root, inner))
+    fields = yaml.safe_load("\n".join(re.findall(r"`(\w+: [^`]+)`", advice.message)))
+    line = {"production": fields.pop("production")}
+
+    by_hand = nested(root, inner | fields)
+    assert all_advice(by_hand) == []
+    assert otp.loads(by_hand).children == otp.loads(nested(root | line, inner)).children
 
 
 def outline(spec):
     """Keeps only what the advice depends on, so that a tree loads without its files."""
-    kept = {key: spec[key] for key in ("id", "strategy", "backoff", "give_up") if key in spec}
+    limits = ("backoff", "give_up", "max_restarts", "max_seconds", "production")
+    kept = {key: spec[key] for key in ("id", "strategy", "restart", *limits) if key in spec}
     if "children" not in spec:
         return WORKER | kept
     return kept | {"children": [outline(child) for child in spec["children"]]}
@@ -82,12 +120,12 @@ def test_our_own_trees_need_no_advice():
 
     checked = []
     for name, text in texts.items():
-        if "give_up:" not in text and "backoff:" not in text:
+        if not re.search("give_up:|backoff:|production: true", text):
             continue
         file = next(yaml.safe_load_all(text))
         if file.get("kind") == "ConfigMap":
             file = yaml.safe_load(file["data"]["supervisors.yaml"])
         for tree in file.get("trees", {"": file}).values():
-            assert advised(yaml.safe_dump(outline(tree))) == [], name
+            assert all_advice(yaml.safe_dump(outline(tree))) == [], name
             checked.append(name)
     assert len(checked) > 5
