@@ -334,7 +334,7 @@ def _overdue_advice(job: JobInfo, rows: Sequence[ProcessInfo]) -> str:
 
     who = "it" if row.path == job.path else row.path
     if row.waits or row.skips_runs:
-        return f"{who} is waiting for {', '.join(row.waits_for) or 'a sibling'} to start; see `otp ps`"
+        return f"{who} is waiting for a sibling to start; see `otp ps`"
     if job.next_run is not None:  # on another node
         return general
     if row.paused or row.kept:

@@ -223,6 +223,7 @@ def three_nodes(
     lease: float | None = LEASE_SECONDS,
     start: str = NAMES,
     can_cut: bool = False,
+    **root_fields: Any,
 ) -> Iterator[Nodes]:
     """Runs the tree `root` on the nodes `start`. At the end, it checks overlaps and fences.
 
@@ -258,6 +259,7 @@ def three_nodes(
                 "cluster": cluster,
             }
             trees[name] = {"id": "root", "node": node, "children": [*map(dict, children)]}
+            trees[name] |= root_fields
         nodes = stack.enter_context(closing(Nodes(folder, trees, relays)))
         try:
             nodes.start(start)

@@ -145,6 +145,17 @@ def test_a_crash_loop_stops_no_supervisor(tmp_path):
         assert (tmp_path / "siblings").read_text() == "started\n" * 2
 
 
+def test_a_crash_loop_moves_a_singleton_of_a_production_tree(tmp_path):
+    crashes = program("crashes", 0, singleton=True, backoff={"initial": "1ms"})
+    with three_nodes(tmp_path, crashes, sleeper("sibling"), start="ab", production=True) as nodes:
+        wait(lambda: {start.node for start in nodes.starts("crashes")} == {"a", "b"})
+
+        assert len({start.node for start in nodes.starts("crashes")[:6]}) == 1
+        for name in "ab":
+            sibling = row(nodes, name, "sibling")
+            assert (sibling.status, sibling.restarts) == ("running", 0)
+
+
 def test_restarting_the_parent_moves_nothing(nodes):
     holder = nodes.holder("leaf")
     count = len(nodes.starts("leaf"))

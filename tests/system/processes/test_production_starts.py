@@ -1,0 +1,63 @@
+"""Failing programs with and without `production: true`, as an operator sees them."""
+
+import json
+
+import pytest
+
+from otp.testing import eventually
+from tests.otp.programs import SECONDS_MAX, run_otp
+
+pytestmark = pytest.mark.long
+
+SLEEP = ["sleep", "1000"]
+
+
+@pytest.fixture
+def otp(tmp_path, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("OTP_RUNS_DIR", str(tmp_path_factory.mktemp("runs")))
+    yield lambda *words: run_otp(*words, cwd=tmp_path)
+    run_otp("stop", cwd=tmp_path)
+
+
+def write(folder, *children, **fields):
+    tree = {"id": "shop", "production": True, "children": children, **fields}
+    (folder / "supervisors.yaml").write_text(json.dumps(tree))
+
+
+def test_a_group_that_cannot_start_raises_an_alarm_and_a_reload_repairs_it(otp, tmp_path):
+    bad = {"id": "bad", "command": ["no-such-program"], "backoff": {"initial": "1ms"}}
+    children = [bad, {"id": "next", "command": SLEEP}]
+    group = {"id": "group", "strategy": "rest_for_one", "children": children}
+    web = {"id": "web", "command": SLEEP}
+    node = {"on_give_up": ["touch", str(tmp_path / "alarm")]}
+    write(tmp_path, group, web, node=node)
+
+    started = otp("run", "-d")
+    assert started.returncode == 0
+    assert "shop/web is waiting for group" in started.stderr
+    eventually((tmp_path / "alarm").exists, within=SECONDS_MAX)
+
+    bad["command"] = SLEEP
+    write(tmp_path, group, web, node=node)
+    assert otp("reload").returncode == 0
+    assert {row["status"] for row in json.loads(otp("ps", "--json").stdout)} == {"running"}
+
+
+def test_run_waits_until_a_retry_of_the_first_start_succeeds(otp, tmp_path):
+    script = "echo >>tries; test $(wc -l <tries) = 3"
+    migrate = {"id": "migrate", "command": ["sh", "-c", script], "ready": "exit"}
+    write(tmp_path, migrate, {"id": "web", "command": SLEEP})
+
+    assert otp("run", "--wait").returncode == 0
+    assert otp("status").returncode == 0
+
+
+def test_a_node_that_gives_up_suggests_the_line(otp, tmp_path):
+    write(tmp_path, {"id": "web", "command": ["sleep", "0.1"]}, production=False, max_seconds=600)
+
+    ended = otp("run")
+
+    assert ended.returncode == 1
+    assert "`production: true`" in ended.stdout + ended.stderr
+    status = otp("status")
+    assert "`production: true`" in status.stdout + status.stderr
