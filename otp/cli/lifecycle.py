@@ -27,6 +27,7 @@ from otp.cli.command import (
     timeout_argument,
     wait_arguments,
 )
+from otp.cli.retries import retry_notes_below
 from otp.cli.updates import new_code_argument, node_options, report_cancel
 from otp.cli.waiting import telling_terminal
 from otp.client.control.lifecycle import (
@@ -111,6 +112,8 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
                 line += f" ({event.why})"
             elif event.why:
                 complain(0, f"otp {arguments.command}: {path}: {event.why}")
+            if state == "started" and not pid:  # a supervisor starts even if its children fail
+                add_notes(arguments, *retry_notes_below(control.run_dir, [path]))
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
         yield Lifecycle(

@@ -205,6 +205,8 @@ def _logs(arguments: argparse.Namespace) -> None:
             node = run_dir(arguments, exited=True)
         except OtpError as problem:
             folder, notes = _stopped_node(arguments, problem)
+            if arguments.follow:  # scripts repeat `otp logs -f` until the node is up
+                raise OtpError(f"{problem}; to read the logs it has left, omit -f") from None
     if node:
         found = marker.read(node)
         if found is None or not found.log_dir:

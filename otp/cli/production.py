@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from otp.client.lasting_logs import default_folder
+from otp.client.lasting_logs import default_folder, writes_files
 from otp.core.tree import Backoff
 from otp.spec.production import backoff_text
 from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, supervisors
@@ -32,17 +32,18 @@ class Restarts(msgspec.Struct, frozen=True):
 
 
 class Logs(msgspec.Struct, frozen=True):
-    """The fields of `logs` that the line can change."""
+    """The fields of `logs` that the line can change. `dir` is None if no files are written."""
 
     max_bytes: int | str
     on_stall: str
-    dir: str
+    dir: str | None
 
     def __str__(self) -> str:
         size = self.max_bytes
         if isinstance(size, int) and size % _MEGABYTE == 0:
             size = f"{size // _MEGABYTE}M"
-        return f"max_bytes: {size}, on_stall: {self.on_stall}, dir: {self.dir}"
+        where = f"dir: {self.dir}" if self.dir else "no log files"
+        return f"max_bytes: {size}, on_stall: {self.on_stall}, {where}"
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -63,7 +64,8 @@ class Settings(msgspec.Struct, frozen=True):
         options = tree.node or NodeOptions()
         logs = options.logs or LogOptions()
         folder = logs.dir or default_folder(tree.id, options, file, os.environ)
-        return cls(found, Logs(logs.max_bytes, logs.on_stall, os.path.abspath(folder)))
+        shown = os.path.abspath(folder) if writes_files(logs) else None
+        return cls(found, Logs(logs.max_bytes, logs.on_stall, shown))
 
     def lines(self) -> Iterator[str]:
         """Yields a heading, a line for each supervisor, and one for the logs."""

@@ -28,6 +28,7 @@ from otp.cli.command import (
     run_dir,
     timeout_argument,
 )
+from otp.cli.retries import retry_notes_below
 from otp.cli.run import project_arguments, tree_of
 from otp.cli.tree_file import check_folder, connect
 from otp.cli.updates import new_code_argument, report_cancel
@@ -109,6 +110,8 @@ def _reload(arguments: argparse.Namespace) -> int:
         )
     if not result.problem:
         notes += _sync_tree_file(arguments.file)
+        if diff.changes:
+            notes += retry_notes_below(control.run_dir, [line.path for line in diff.changes])
     add_notes(arguments, *notes)
     diff.notes += notes
     if arguments.json:

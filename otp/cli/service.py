@@ -8,6 +8,7 @@ import pwd
 import re
 import shlex
 import shutil
+import stat
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -19,6 +20,7 @@ from otp.cli.command import OK, Command, UsageError, add_notes, complain, print_
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
 from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
 from otp.client.control.variables import Variables
+from otp.client.lasting_logs import needs_default_folder
 from otp.client.other_user import access_problem, call_as, find_account, login_variables
 from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import used_paths
@@ -27,7 +29,8 @@ from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value
 from otp.spec import environment
 from otp.spec.nesting import has_default_limits
-from otp.spec.tree import ChildSpec, NodeOptions, Supervisor, inherited, paths
+from otp.spec.tree import ChildSpec, NodeOptions, ProductionRoot, Supervisor, inherited, paths
+from otp.supervisor.state_file import state_folder
 
 GIVEN = frozenset(["HOME", "LANG", "LOGNAME", "PATH", "SHELL", "USER"])
 """Environment variables that systemd sets itself."""
@@ -57,10 +60,12 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
     used_paths: tuple[str, ...]
     stop_seconds: float
     has_default_limits: bool = False
+    has_default_log_folder: bool = False
 
     @classmethod
     def of(cls, tree: Supervisor) -> TreeSummary:
         """Summarizes a checked tree."""
+        logs = tree.node.logs if tree.node else None
         return cls(
             id=tree.id,
             node_name=node_name(tree),
@@ -69,6 +74,7 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
             used_paths=tuple(used_paths(tree)),
             stop_seconds=stop_seconds(tree),
             has_default_limits=has_default_limits(tree),
+            has_default_log_folder=isinstance(tree, ProductionRoot) and needs_default_folder(logs),
         )
 
 
@@ -261,6 +267,20 @@ def _check_variables(arguments: argparse.Namespace, from_shell: set[str]) -> Non
         raise OtpError(f"{text}: {', '.join(sorted(missing))}; {advice}")
 
 
+def _can_keep_logs(account: pwd.struct_passwd | None, from_file: dict[str, str]) -> bool:
+    """Whether the permission bits let a service's user write to its state folder, or create it."""
+    if account is None:
+        return False
+    folder = Path(state_folder(login_variables(account) | from_file)).absolute()
+    nearest = next(filter(os.path.exists, (folder, *folder.parents))).stat()
+    if not stat.S_ISDIR(nearest.st_mode):
+        return False
+    if account.pw_uid in (0, nearest.st_uid):
+        return True
+    is_member = nearest.st_gid in os.getgrouplist(account.pw_name, account.pw_gid)
+    return bool(nearest.st_mode & (stat.S_IWGRP if is_member else stat.S_IWOTH))
+
+
 def _install(arguments: argparse.Namespace) -> None:
     if arguments.run_as is not None and not arguments.system:
         raise UsageError("--run-as requires --system: a user unit always runs as its owner")
@@ -316,6 +336,10 @@ def _install(arguments: argparse.Namespace) -> None:
             advice = "raise `max_restarts`, or use `otp.load` on a file with `production: true`"
         risk = "with the default limits, two quick crashes of a child also stop its siblings"
         add_notes(arguments, f"{risk}: {advice}")
+    # Adding `StateDirectory=` instead would hide any state that the node already has.
+    if user and tree.has_default_log_folder and not _can_keep_logs(account, from_file):
+        risk = f"{user} seems to have no writable home for the logs, so the service would not start"
+        add_notes(arguments, f"{risk}: set `logs.dir` under `node:` to a folder that {user} owns")
     if arguments.print:
         print_lines(text.rstrip())
         return

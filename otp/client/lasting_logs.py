@@ -1,8 +1,8 @@
 """The default log folders of trees with `production: true`, in the state folder.
 
-A folder is named after the node, its root and its project, so the node returns to it after a reboot
-or a deploy. A file beside it names the node that used it last. That keeps a second node out, and
-lets `otp logs` find the folder after a stop.
+A folder is named after the node, its root, its project and its tree file, so the node returns to it
+after a reboot or a deploy. A file beside it names the node that used it last. That keeps a second
+node out, and lets `otp logs` find the folder after a stop.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from otp.client.project import name_for
+from otp.client.project import FILE, name_for
 from otp.client.run_dir import is_in_use
 from otp.core import marker
 from otp.core.errors import StartError
@@ -24,7 +24,7 @@ from otp.core.system.files import write_file
 from otp.core.system.safe_paths import make_folders, open_regular
 from otp.core.system.typed_paths import absolute
 from otp.releases.folders import looks_like_release
-from otp.spec.tree import NodeOptions, Supervisor
+from otp.spec.tree import LogOptions, NodeOptions, Supervisor
 from otp.supervisor.state_file import state_folder
 
 LOGS = "logs"
@@ -44,6 +44,16 @@ class Owner(msgspec.Struct, frozen=True):
     pid: int
 
 
+def writes_files(logs: LogOptions) -> bool:
+    """Whether a node with these options writes log files."""
+    return logs.output != "inherit" and bool(logs.files)
+
+
+def needs_default_folder(logs: LogOptions | None) -> bool:
+    """Whether a production tree with these options keeps its logs in the state folder."""
+    return logs is not None and writes_files(logs) and not logs.dir
+
+
 def wanted_by(
     tree: Supervisor,
     options: NodeOptions,
@@ -53,8 +63,7 @@ def wanted_by(
     is_project: bool,
 ) -> str:
     """Returns the default folder for a new node, or "" if it has a `dir` or writes no files."""
-    logs = options.logs
-    if logs is None or logs.dir or logs.output == "inherit" or not logs.files:
+    if not needs_default_folder(options.logs):
         return ""
     # A name that comes from the folder may change with each release, and a service lacks it.
     written = (tree.node or NodeOptions()).name
@@ -65,7 +74,8 @@ def wanted_by(
 
 def default_folder(root: str, options: NodeOptions, file: str, environ: Mapping[str, str]) -> str:
     """Returns the log folder of a node with these variables. `file` has its tree, or is empty."""
-    checksum = zlib.crc32(os.fsencode(project_of(file, options.release)))
+    source = os.path.join(project_of(file, options.release), os.path.basename(file) or FILE)
+    checksum = zlib.crc32(os.fsencode(source))
     stem = file_name(f"{options.name}/{root}").removesuffix(SUFFIX)
     return os.path.abspath(os.path.join(state_folder(environ), LOGS, f"{stem}@{checksum:08x}"))
 
@@ -75,7 +85,7 @@ def project_of(file: str, release: str | None = None) -> str:
     folder = Path(os.path.dirname(file) or absolute())
     links = [Path(absolute(release))] if release else []
     links += [path for path in (folder, *folder.parents) if path.name == "current"]
-    for link in filter(os.path.islink, links):
+    for link in filter(os.path.islink, (*links, folder)):
         return os.path.join(os.path.realpath(link.parent), link.name)
     real = os.path.realpath(folder)
     return os.path.dirname(real) if looks_like_release(real) else real
@@ -94,7 +104,9 @@ def claim(wanted: str, run_dir: str, options: NodeOptions, file: str) -> str:
         return StartError(who=f"node {options.name}", reason=reason)
 
     is_inside = Path(os.path.realpath(wanted)).is_relative_to(os.path.realpath(owner.project))
-    if is_inside and os.path.islink(owner.project):
+    # Any other link may be a home folder, which does contain the state folder.
+    is_release = options.release or os.path.basename(owner.project) == "current"
+    if is_inside and is_release and os.path.islink(owner.project):
         raise failure("the state folder is inside the release")
     try:
         logs = os.path.dirname(wanted)

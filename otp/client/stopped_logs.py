@@ -108,7 +108,7 @@ def _is_of(owner: Owner, file: str) -> bool:
     if owner.file and os.path.realpath(os.path.dirname(owner.file)) == here:
         return True
     if os.path.islink(owner.project):
-        return owner.project in links_near(here)
+        return os.path.realpath(owner.project) == here or owner.project in links_near(here)
     return owner.project == lasting_logs.project_of(file)
 
 

@@ -20,6 +20,7 @@ def has_default_limits(tree: Supervisor) -> bool:
 
 def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
     """Yields each supervisor that prepares for crash loops, but gives up at the second crash."""
+    has_line = isinstance(tree, ProductionRoot)
     for path, spec in supervisors(tree):
         if not _allows_one_restart(spec):
             continue
@@ -28,10 +29,12 @@ def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
             effect = f"keeps a child down for {wait:g} s"
         elif spec.backoff is not None and not wait:
             effect = "stops all its children, despite `backoff`"
+        elif has_line and not wait:
+            effect = "stops all its children"
         else:
             continue
         cause = f"`max_restarts` is 1, so a second crash within {spec.max_seconds:g} s"
-        yield Problem(f"{cause} {effect}: {_remedy(spec)}", path=path)
+        yield Problem(f"{cause} {effect}: {_remedy(spec, has_line=has_line)}", path=path)
 
 
 def _allows_one_restart(spec: Supervisor) -> bool:
@@ -106,7 +109,7 @@ def _effect(source: str, fields: list[str]) -> str:
     )
 
 
-def _remedy(spec: Supervisor) -> str:
+def _remedy(spec: Supervisor, *, has_line: bool = False) -> str:
     """Names all fields that the supervisor lacks, with the values of `production: true`."""
     fields = {
         name: value
@@ -115,7 +118,9 @@ def _remedy(spec: Supervisor) -> str:
     }
     if spec.backoff is None:
         fields["backoff"] = production.backoff_text(production.BACKOFF)
-    if spec.give_up == "exit" and not production.must_exit(spec):
+    if spec.give_up == "exit" and not has_line and not production.must_exit(spec):
         fields["give_up"] = production.GIVE_UP
     listed = ", ".join(f"`{name}: {value}`" for name, value in fields.items())
+    if has_line:
+        return f"set {listed} here, or remove `give_up`, which turns off the production defaults"
     return f"set {listed} here, or use `production: true` at the file's root and no `give_up` here"

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from otp.core.tree import Backoff
-from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, Supervisor, paths
+from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, Spec, Supervisor, paths
 
 KEY = "production"
 
@@ -33,8 +33,9 @@ def with_defaults(tree: Supervisor, written: dict[str, Any]) -> ProductionRoot:
 
 
 def must_exit(supervisor: Supervisor) -> bool:
-    """Whether a child at any depth is meant to end the node or a supervisor, as in a container."""
-    return any(spec.essential or spec.significant for _, spec in paths(supervisor))
+    """Whether it, or a child at any depth, is meant to end the node or a supervisor."""
+    below = (spec.essential or spec.significant for _, spec in paths(supervisor))
+    return supervisor.essential or any(below)
 
 
 def backoff_text(backoff: Backoff) -> str:
@@ -43,18 +44,27 @@ def backoff_text(backoff: Backoff) -> str:
 
 
 def _supervisor(spec: Supervisor, written: dict[str, Any]) -> Supervisor:
+    gets_defaults = spec.restart == "permanent" and "give_up" not in written
     fields = asdict(spec)
     fields["children"] = [
-        _supervisor(child, its_yaml) if isinstance(child, Supervisor) else child
+        _child(child, its_yaml, gets_defaults=gets_defaults)
         for child, its_yaml in zip(spec.children, written.get("children") or (), strict=True)
     ]
-    if spec.restart == "permanent" and "give_up" not in written:
+    if gets_defaults:
         fields |= _unwritten({**LIMITS, "backoff": BACKOFF}, written)
         if isinstance(spec.backoff, Backoff):
             fields["backoff"] = _completed(spec.backoff, written["backoff"])
         if not must_exit(spec):
             fields["give_up"] = GIVE_UP
     return Supervisor(**fields)
+
+
+def _child(spec: Spec, written: dict[str, Any], *, gets_defaults: bool) -> Spec:
+    if isinstance(spec, Supervisor):
+        return _supervisor(spec, written)
+    if gets_defaults and isinstance(spec.backoff, Backoff):
+        return replace(spec, backoff=_completed(spec.backoff, written["backoff"]))
+    return spec
 
 
 def _completed(backoff: Backoff, written: dict[str, Any]) -> Backoff:

@@ -200,4 +200,7 @@ def advice_on_giving_up(root: WireSupervisor) -> str:
     has_own_limit = root.max_restarts != WireSupervisor(root.id).max_restarts
     if root.production or (must_exit and has_own_limit):
         return ""
-    return "; to allow more restarts, add `production: true` at the top of the tree"
+    return (
+        "; to allow more restarts, add `production: true` at the top of the tree, "
+        "and remove any `give_up: exit`"
+    )

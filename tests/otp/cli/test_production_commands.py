@@ -55,6 +55,28 @@ def test_install_service_suggests_the_line(otp_main, file, monkeypatch, text, su
     assert ("production: true" in str(json.loads(done.stdout).get("notes"))) == suggests
 
 
+@pytest.mark.parametrize("logs", ["{files: 0}", "{output: inherit}"])
+def test_check_shows_no_folder_without_log_files(otp_main, file, logs):
+    file.write_text(PRODUCTION + f"node: {{logs: {logs}}}")
+    assert "on_stall: drop, no log files\n" in otp_main("check", str(file)).stdout
+
+
+@pytest.mark.parametrize(
+    ("text", "user", "warns"),
+    [
+        (PRODUCTION, "nobody", True),
+        (PRODUCTION, "root", False),
+        (PRODUCTION + "node: {logs: {dir: out}}", "nobody", False),
+        (PLAIN, "nobody", False),
+    ],
+)
+def test_install_service_warns_of_a_user_without_a_home(otp_main, file, text, user, warns):
+    file.write_text(text)
+    done = otp_main("install-service", str(file), "--system", "--run-as", user, "--print")
+    assert done.returncode == 0
+    assert ("`logs.dir`" in done.stderr) == warns
+
+
 def test_a_service_needs_no_path_for_programs_whose_supervisor_sets_one():
     assert not [*programs(otp.loads(PLAIN + "env: {PATH: /opt/bin}"))]
 

@@ -73,7 +73,7 @@ def test_logs_outlast_a_stop_and_still_reach_stdout(tmp_path, logs_in, otp_main)
         assert "logs" not in diff.stdout + diff.stderr
     finally:
         otp_main("stop", "--name", "shop")
-    done = logs_in(shop, "-f")
+    done = logs_in(shop)
     assert done.returncode == 0
     assert "| hi\n" in done.stdout
     assert '"hi"' in (shop / "out").read_text()
@@ -132,7 +132,9 @@ def test_the_node_of_another_copy_does_not_hide_the_logs(tmp_path, logs_in):
     assert "it gave up" in logs_in(b.parent).stderr
 
 
-@pytest.mark.parametrize(("name", "node"), [("current", "{}"), ("live", "{release: .}")])
+@pytest.mark.parametrize(
+    ("name", "node"), [("current", "{}"), ("live", "{release: .}"), ("live", "{}")]
+)
 def test_releases_behind_a_link_share_a_folder(tmp_path, logs_in, name, node):
     link = tmp_path / "shop" / name
     folders = set()
@@ -141,6 +143,7 @@ def test_releases_behind_a_link_share_a_folder(tmp_path, logs_in, name, node):
         folders.add(ran(link / project.FILE))
     assert len(folders) == 1
     assert logs_in(link).stdout == "web | hi\n"
+    assert logs_in(link.resolve()).stdout == "web | hi\n"
     if name == "current":
         assert logs_in(link.parent).stdout == "web | hi\n"
         assert logs_in(link.parent / "releases/abc").stdout == "web | hi\n"
@@ -209,3 +212,20 @@ def test_a_full_disk_does_not_prevent_a_restart(tmp_path, monkeypatch):
     folder = ran(file)
     monkeypatch.setattr(lasting_logs, "write_file", full)
     assert ran(file) == folder
+
+
+def test_following_a_stopped_node_fails(tmp_path, logs_in):
+    ran(tree_in(tmp_path))
+    is_one_line(logs_in(tmp_path, "-f"), 1, "no node is running", "omit -f")
+
+
+def test_two_files_in_one_folder_are_kept_apart(tmp_path):
+    prod = tree_in(tmp_path).rename(tmp_path / "prod.yaml")
+    staging = tree_in(tmp_path).rename(tmp_path / "staging.yaml")
+    assert ran(prod) != ran(staging)
+
+
+def test_a_linked_home_is_no_release(tmp_path):
+    link = tmp_path / "ann"
+    switch(link, tree_in(tmp_path / "disk").parent)
+    assert ran(link / project.FILE, environ={"HOME": str(link)}).exists()

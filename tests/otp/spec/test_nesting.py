@@ -103,6 +103,15 @@ def test_following_the_advice_equals_the_production_line(inner):
     assert otp.loads(by_hand).children == otp.loads(nested(root | line, inner)).children
 
 
+@pytest.mark.parametrize("give_up", ["exit", "wait 1m"])
+def test_a_give_up_that_turns_off_the_line_gets_advice(give_up):
+    root = {"production": True, "give_up": give_up}
+    (advice,) = all_advice(nested(root))
+    assert "remove `give_up`" in advice.message
+    assert "production: true" not in advice.message
+    assert all_advice(nested(root | {"max_restarts": 3})) == []
+
+
 def outline(spec):
     """Keeps only what the advice depends on, so that a tree loads without its files."""
     limits = ("backoff", "give_up", "max_restarts", "max_seconds", "production")

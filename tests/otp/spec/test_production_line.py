@@ -57,6 +57,17 @@ def test_a_partial_backoff_is_completed(written, expected):
     assert shop(root=f"production: true\nbackoff: {{{written}}}").backoff == expected
 
 
+@pytest.mark.parametrize(("root", "most"), [("", 10), ("give_up: exit", 30)])
+def test_the_partial_backoff_of_a_child_is_completed(root, most):
+    tree = shop("{id: web, command: [x], backoff: {initial: 2s}}", f"production: true\n{root}")
+    assert tree.children[0].backoff == otp.Backoff(initial=2, max=most)
+
+
+def test_an_essential_supervisor_still_exits():
+    tree = shop("{id: app, essential: true, children: []}")
+    assert settings(tree) == settings(tree.children[0]) == EXITS
+
+
 def test_partial_logs_are_completed():
     assert shop().node.logs == otp.LogOptions(max_bytes="10M", on_stall="drop")
     tree = shop(root="production: true\nnode: {name: a, logs: {on_stall: wait, files: 2}}")
@@ -71,13 +82,16 @@ def test_all_supervisors_above_a_main_program_still_exit(field):
     assert [settings(one) for one in (tree, *tree.children)] == [EXITS, EXITS, WAITS]
 
 
-def test_included_files_get_the_defaults_but_cannot_have_the_line(tmp_path):
+def test_included_files_get_the_defaults_and_may_repeat_the_line(tmp_path):
     app = "x-few: &few 2\nid: app\nmax_restarts: *few\n"
     main = "id: shop\nproduction: true\nchildren: [{include: app.yaml}]"
     write(tmp_path, main_yaml=main, app_yaml=app)
     assert settings(otp.load(tmp_path / "main.yaml").children[0]) == (2, *WAITS[1:])
 
     write(tmp_path, app_yaml=app + "production: true")
+    assert settings(otp.load(tmp_path / "main.yaml").children[0]) == (2, *WAITS[1:])
+
+    write(tmp_path, main_yaml=main.replace("production: true", ""))
     with pytest.raises(otp.SpecError, match=r"app\.yaml:4:1.*root of the main file"):
         otp.load(tmp_path / "main.yaml")
 

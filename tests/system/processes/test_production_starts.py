@@ -43,6 +43,20 @@ def test_a_group_that_cannot_start_raises_an_alarm_and_a_reload_repairs_it(otp, 
     assert {row["status"] for row in json.loads(otp("ps", "--json").stdout)} == {"running"}
 
 
+def test_commands_name_the_children_that_are_retried(otp, tmp_path):
+    note = "shop/group/bad is not running and will be retried"
+    write(tmp_path)
+    assert otp("run", "-d").returncode == 0
+    write(tmp_path, {"id": "group", "children": [{"id": "bad", "command": ["no-such-program"]}]})
+
+    for done in (otp("reload"), otp("restart", "group")):
+        assert done.returncode == 0
+        assert note in done.stderr and note not in done.stdout
+
+    otp("stop", "group")
+    assert note in json.loads(otp("start", "group", "--json").stdout)["notes"][0]
+
+
 def test_run_waits_until_a_retry_of_the_first_start_succeeds(otp, tmp_path):
     script = "echo >>tries; test $(wc -l <tries) = 3"
     migrate = {"id": "migrate", "command": ["sh", "-c", script], "ready": "exit"}

@@ -1,0 +1,35 @@
+"""Notes on children that are still down after a command that has succeeded."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from otp.cli.command import connection_to
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.core.errors import OtpError
+from otp.core.paths import is_in_any
+from otp.core.requests import NodeInfo, ProcessInfo
+
+
+def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
+    """Returns a line for each child that did not start, and for each that waits for one."""
+    return [
+        f"{row.path} is not running and will be retried ({row.last_exit})"
+        if not row.waits
+        else f"{row.path} is waiting for "
+        f"{', '.join(row.waits_for) or 'an earlier child'} to become ready"
+        for row in rows
+        if row.waits
+        or row.state == "restarting"
+        or (row.state in ("starting", "unready") and row.last_exit)
+    ]
+
+
+def retry_notes_below(run_dir: str, paths: Sequence[str]) -> list[str]:
+    """Asks a node for the notes on these paths and their descendants."""
+    try:
+        with connection_to(run_dir) as control:
+            rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    except (OtpError, OSError, EOFError):  # the command has succeeded, even if the node has ended
+        return []
+    return retry_notes([row for row in rows if is_in_any(row.path, paths)])
