@@ -179,8 +179,6 @@ def _crash_loops(facts: Facts) -> Findings:
             count = f"{row.crashes} crashes in a row" if row.crashes else f"{row.restarts} restarts"
             why = "" if exit_kind(row) in ("", "shutdown") else f" ({one_line(row.last_exit)})"
             text = f"crash loop, {count}{why}; see `otp logs {row.path}`"
-            if state_name(row) == "running":  # the warning outlasts the outage by a minute
-                text += "; it has only just started again"
             yield row.path, row.failing_since, text
 
 

@@ -102,7 +102,6 @@ def test_everything_shows_a_crash_loop(otp_main, otp_start, max_restarts):
     (warning,) = json.loads(otp_main("status", "--json").stdout)["warnings"]
     assert warning["path"] == "root/pair/a" and warning["since"] > 0
     assert otp_main("status", "--strict", "pair/b").returncode == 0
-    assert warning["text"].endswith("it has only just started again")
     assert warning["text"] in otp_main("top", "--once").stdout
     assert "crash loop, 2 crashes in a row" in Visitor(node).ask("/")[1]
     with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=SECONDS_MAX) as answer:
