@@ -475,7 +475,7 @@ with otp.Executor(1, initializer=loguru_bridge.in_worker) as executor:
 @pytest.mark.long
 def test_the_guides_recipe_for_loguru(tmp_path):
     pytest.importorskip("loguru")
-    run = page_runner("docs/otp/executor.md", tmp_path)
+    run = page_runner("docs/otp/executor-reference.md", tmp_path)
     assert run("pay.py") == "pay: paid {'order': 17}\n"
 
     (tmp_path / "shipping.py").write_text(LOGURU_MODULE)
