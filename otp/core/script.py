@@ -95,6 +95,8 @@ class Program:
     """Sends the variables, once that is needed. See `script_variables`."""
     has_run_here = False
     """True for a copy that the top level of the script has filled. No pickle changes it either."""
+    is_forked = False
+    """True for a copy that a worker has inherited from the program. It has also run here."""
     is_quiet = False
     """True while an executor with a quiet snapshot starts its node, which has another snapshot."""
 
@@ -194,7 +196,9 @@ class Program:
             except Exception as error:  # unpickling runs user code
                 self.unsent[path] = f"{type(error).__name__} while it was loaded"
                 error.add_note(f"This happened while a worker loaded {path} from your script.")
-                error.add_note("Define it in a module, or use otp.Executor(run_script=True).")
+                error.add_note(
+                    "Define it in a module, or give the executor fork=True or run_script=True."
+                )
                 raise
             if unpickler.has_more():
                 self._unfinished.append(unpickler)
@@ -213,8 +217,11 @@ class Program:
             if why is not None:
                 raise TypeError(unsent_text(name, why)) from None
             text = f"the program has no global variable {name!r}"
-            if self.has_run_here:
+            if self.is_forked:
+                text += " in its workers, which were forked earlier; define it before the pool"
+            elif self.has_run_here:
                 text += " in its workers; with run_script=True, define it above the guard"
+                text += ", or use fork=True instead"
             raise AttributeError(text) from None
         for part in rest:
             name = f"{name}.{part}"
@@ -517,6 +524,15 @@ def enter(id: str = "") -> None:
     modules = [get(id).module] if id else [one.module for one in _known()]
     if module := next(filter(None, modules), None):
         sys.modules[MAIN] = module
+
+
+def inherit(id: str, module: ModuleType) -> None:
+    """Lets references to a program lead to the module that this fork of it already has."""
+    program = Program(id, vars(module), module)
+    program.has_run_here = True
+    program.is_forked = True
+    swap({id: program})
+    enter(id)
 
 
 def leave(id: str) -> None:

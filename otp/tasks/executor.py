@@ -90,6 +90,10 @@ class Executor(futures.Executor):
     class with `run_script=True`: each worker runs the script's top level first, as with "spawn". If
     a script seems to need that, the executor says so on stderr, unless you pass `run_script=False`.
 
+    With `fork=True`, each worker, even after a crash, is a fork of your program as it was at the
+    first call, with its variables, logging and shared objects. An executor in such a worker forks
+    too. Do not fork a program that already uses threads, CUDA or OpenMP.
+
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
     After a fork, the child process can also use the executor, and gets its own worker processes.
@@ -104,6 +108,8 @@ class Executor(futures.Executor):
     """
 
     _name = "otp.Executor"  # for errors
+    _worker_name = "Process"  # `multiprocessing` then calls a forked worker "ForkProcess-1"
+    _finishes_at_exit = True  # whether the program's exit waits for the calls
 
     def __init__(
         self,
@@ -119,8 +125,14 @@ class Executor(futures.Executor):
         finalizer: Callable[[], object] | None = None,
         preload: Iterable[str] = (),
         run_script: bool | None = None,
+        fork: bool | None = None,
     ) -> None:
+        if fork and run_script:
+            raise ValueError("fork and run_script: a forked worker does not run the script again")
         self._run_script = run_script
+        self._fork = bool(fork)
+        self._may_fork = fork is None and run_script is None
+        """True if the program has left the mode to the executor."""
         self._preload = tuple(preload)
         if isinstance(preload, str) or not all(isinstance(name, str) for name in self._preload):
             raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
@@ -152,6 +164,8 @@ class Executor(futures.Executor):
             raise ValueError("preload: pass it to otp.start, which starts the node of this pool")
         elif run_script:
             raise ValueError("run_script: the workers of a node's pool cannot run your script")
+        elif fork:
+            raise ValueError("fork: the workers of a node's pool cannot be forks of your program")
         else:
             self._run_dir = node.run_dir
             with Node(node.run_dir) as found:
@@ -278,6 +292,8 @@ class Executor(futures.Executor):
             all_threads = list(self._all_threads)
         if thread is not None:
             thread.finish(cancel=cancel_futures)
+            if self._fork and _follows_ctrl_c(sys.exception()):
+                _interrupted.add(thread)
         if wait and threading.current_thread() not in all_threads:
             open_streams.join(all_threads, self)
 
@@ -304,15 +320,22 @@ class Executor(futures.Executor):
         """
         self.shutdown(wait=False, cancel_futures=True)
         if isinstance(self._thread, OwnPoolThread):
-            self._thread.run_soon(partial(self._thread.kill, None))
+            _kill_all(self._thread)
 
     terminate_workers = kill_workers
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Waits for all calls. After Ctrl-C, kills running calls and cancels the rest."""
-        if kind is not None and issubclass(kind, KeyboardInterrupt):
+        is_uncaught = kind is not None and issubclass(kind, KeyboardInterrupt)
+        is_handled = self._fork and kind is not None and _follows_ctrl_c(sys.exception())
+        if is_uncaught or is_handled or self._thread in _interrupted:
             self.kill_workers()
-        self.shutdown()
+        try:
+            self.shutdown()
+        except KeyboardInterrupt:
+            if self._fork:
+                self.kill_workers()
+            raise
 
     def after_fork(self) -> None:
         """Gives a forked child an executor with no calls. The parent's calls fail in the child."""
@@ -324,7 +347,9 @@ class Executor(futures.Executor):
     def _snapshot(self) -> script.Snapshot:
         """Returns a new snapshot of the script's variables if this call will start new workers."""
         if not self._run_dir and not self._is_running():
-            runs = script.current().id if self._runs_script() else ""
+            if self._may_fork and script.current().is_forked:
+                self._fork = True
+            runs = script.current().id if self._fork or self._runs_script() else ""
             self._last_snapshot = script.Snapshot(runs=runs, is_quiet=self._run_script is False)
         return self._last_snapshot
 
@@ -348,7 +373,7 @@ class Executor(futures.Executor):
         if self._is_shut_down:
             text = "cannot schedule new futures after shutdown: the executor was shut down"
             raise RuntimeError(text)
-        if _exiting.is_set():
+        if _exiting.is_set() and self._finishes_at_exit:
             text = "cannot schedule new futures after interpreter shutdown: the program is exiting"
             raise RuntimeError(text)
 
@@ -372,6 +397,11 @@ class Executor(futures.Executor):
             self._check_open()
             return new_results(self._start_ahead().run_dir)
 
+    def _start_now(self) -> None:
+        """Starts the workers without waiting for the first call. Raises StartError."""
+        with self._lock:
+            self._start_ahead()
+
     def _start_ahead(self) -> PoolThread:
         """Starts the workers before a call is pickled. Other calls take their snapshot first."""
         self._snapshot()
@@ -390,32 +420,56 @@ class Executor(futures.Executor):
         if self._run_dir:
             thread = PoolThread(self._run_dir, self._pool, self._max_workers)
         else:
-            own = self._start_node()
-            try:
-                thread = OwnPoolThread(own, self._pool, self._max_workers)
-            except BaseException:
-                own.stop()
-                raise
+            thread = self._start_own()
         thread.start()
         self._all_threads.add(thread.thread)
-        _threads.add(thread)
+        if self._finishes_at_exit:
+            _threads.add(thread)
         weakref.finalize(self, thread.finish).atexit = False
         return thread
 
-    def _start_node(self) -> StartedNode:
+    def _start_own(self) -> OwnPoolThread:
         """Starts the executor's own node. Raises StartError."""
         _stop_unguarded_script()
         for problem in filter(None, map(importer.missing_module, self._preload)):
             raise StartError(who=self._name, reason=f"preload: {problem}")
         check_can_start()  # before the steps that need Linux
 
-        logging_setup = log_setup.program_arguments()
-        arguments = {**self._spec.args, "argv": tuple(sys.argv), **logging_setup}
-        if self._last_snapshot.runs:
+        arguments = dict(self._spec.args)
+        if self._last_snapshot.runs and not self._fork:
             from otp.tasks import script_run
 
-            arguments = script_run.with_script(arguments, self._name)
-        elif self._run_script is None and not self._preload and "initializer" not in arguments:
+            try:
+                arguments = script_run.with_script(arguments, self._name)
+            except StartError:
+                if not (self._may_fork and script_run.lacks_guard()):
+                    raise
+                self._fork = True
+
+        if self._fork:
+            from otp.tasks import forked_pool
+
+            return forked_pool.start(
+                self._spec,
+                self._max_workers,
+                self._preload,
+                who=self._name,
+                worker_name=self._worker_name,
+            )
+
+        own = self._start_node(arguments)
+        try:
+            return OwnPoolThread(own, self._pool, self._max_workers)
+        except BaseException:
+            own.stop()
+            raise
+
+    def _start_node(self, arguments: dict[str, Any]) -> StartedNode:
+        """Starts a node whose workers get these arguments, and inherit nothing."""
+        logging_setup = log_setup.program_arguments()
+        arguments = {**arguments, "argv": tuple(sys.argv), **logging_setup}
+        has_setup = self._last_snapshot.runs or self._preload or "initializer" in arguments
+        if self._run_script is None and not has_setup:
             lost_setup.mention_once()
 
         spec = msgspec.structs.replace(self._spec, args=arguments)
@@ -435,6 +489,24 @@ def _stop_unguarded_script() -> None:
 
         if script_run.is_running:
             raise script_run.Unguarded
+
+
+def _kill_all(thread: OwnPoolThread) -> None:
+    if hasattr(thread, "kill_all"):
+        thread.kill_all()
+    else:
+        thread.run_soon(partial(thread.kill, None))
+
+
+def _follows_ctrl_c(error: BaseException | None) -> bool:
+    """Whether this is a KeyboardInterrupt, or was raised while the program handled one."""
+    seen = set()
+    while error is not None and id(error) not in seen:
+        if isinstance(error, KeyboardInterrupt):
+            return True
+        seen.add(id(error))
+        error = error.__context__
+    return False
 
 
 def _plain_int(number: SupportsIndex | None) -> int | None:
@@ -459,6 +531,8 @@ def _map_calls(
 
 
 _threads: weakref.WeakSet[PoolThread] = weakref.WeakSet()
+_interrupted: weakref.WeakSet[PoolThread] = weakref.WeakSet()
+"""The threads of forking executors that the program has shut down while it handled Ctrl-C."""
 _exiting = threading.Event()
 
 
@@ -467,11 +541,12 @@ def _finish_all() -> None:
     _exiting.set()
     threads = list(_threads)
     # The workers of the standard pool get the SIGINT of a terminal, too.
-    is_interrupted = getattr(sys, "last_type", None) is KeyboardInterrupt
+    is_uncaught = getattr(sys, "last_type", None) is KeyboardInterrupt
     for thread in threads:
+        is_interrupted = is_uncaught or thread in _interrupted
         thread.finish(cancel=is_interrupted)
         if is_interrupted and isinstance(thread, OwnPoolThread):
-            thread.run_soon(partial(thread.kill, None))
+            _kill_all(thread)
     open_streams.join([thread.thread for thread in threads], None)
 
 

@@ -23,8 +23,11 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
 
     As with "spawn", each worker runs the top level of your script, and gets its functions and
     global variables from there. So a variable that you set below the guard does not reach the
-    workers: pass it as an argument, or in `initargs`. Without a guard, a call raises `StartError`.
-    So does a call outside the guard. An executor that a worker creates runs the script too.
+    workers: pass it as an argument, or in `initargs`. A call outside the guard raises
+    `StartError`. An executor that a worker creates runs the script too.
+
+    With `fork=True`, each worker is instead a copy of your program as it was at the first call. A
+    script without a guard forks too, unless you pass `fork`, `run_script` or `mp_context`.
 
     With `mp_context=multiprocessing.get_context("fork")`, workers do not run the script. They get
     a copy of each variable that a call needs, as with `otp.Executor`. Other contexts have no
@@ -47,6 +50,7 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
         finalizer: Callable[[], object] | None = None,
         preload: Iterable[str] = (),
         run_script: bool | None = None,
+        fork: bool | None = None,
     ) -> None:
         counts = {"max_workers": max_workers, "max_tasks_per_child": max_tasks_per_child}
         for name, count in counts.items():
@@ -55,7 +59,8 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
 
         # A program that asks for "fork" may have no guard, or set its variables below it.
         is_fork = mp_context is not None and mp_context.get_start_method() == "fork"
-        if run_script is None and not is_fork:
+        has_no_mode = fork is None and run_script is None and mp_context is None
+        if run_script is None and not is_fork and not fork:
             run_script = True
 
         super().__init__(
@@ -67,4 +72,7 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
             finalizer=finalizer,
             preload=preload,
             run_script=run_script,
+            fork=fork,
         )
+        if has_no_mode:
+            self._may_fork = True

@@ -110,6 +110,8 @@ class Runner(GenServer):
         self.functions: OrderedDict[bytes, _Known] = OrderedDict()
         """By their digests or pickles. The least recently used one is first."""
         self._functions_bytes = 0
+        self._check: Callable[[object], None] | None = None
+        """Examines each new function for a notice."""
         script.on_release.append(self._forget)
         if owner:
             self._process.exit_with(owner)
@@ -166,6 +168,8 @@ class Runner(GenServer):
             return False
         except Exception as error:  # each call with this function fails with it
             function, is_code = partial(raise_error, error), True
+        if self._check is not None:
+            self._check(function)
         if isinstance(pickled, Pickled):
             size = 0 if pickled.is_large else len(pickled.data)
         else:
@@ -235,6 +239,8 @@ class PoolRunner(Runner):
 
     restart_timer: ClassVar[Callable[[], None] | None] = None
     """Gives the next item of a chunk the whole time of a call."""
+    sends_warnings: ClassVar[bool] = True
+    """Whether the program shows the warnings of this worker."""
 
     def __init__(
         self,
@@ -291,6 +297,7 @@ class PoolRunner(Runner):
             self._break(began, error, f"the script's top level{script_run.place_of(error)}")
             return None
 
+        self._check = setup.get("check")
         if "finalizer" in setup:
             atexit.register(setup["finalizer"])
         if "initializer" in setup:
@@ -342,7 +349,8 @@ class PoolRunner(Runner):
         if isinstance(message, UseClaims):
             claims = self._claims[message.caller] = Claims(message.path)
             claims.remove()
-            warnings.showwarning = partial(_send_warning, message.logs)
+            if self.sends_warnings:
+                warnings.showwarning = partial(_send_warning, message.logs)
             if self._logging is not None:
                 self._logging.connect(message.logs)
         elif isinstance(message, ReleaseScripts):

@@ -121,6 +121,14 @@ def has_script() -> bool:
     return is_file and os.path.splitext(os.path.basename(file))[0] != "ipython"
 
 
+def lacks_guard() -> bool:
+    """Whether there is a script that `with_script` refuses because it has no guard."""
+    try:
+        return has_script() and not _has_guard(_compile(*_location()))
+    except (OSError, ImportError, SyntaxError, ValueError):
+        return False
+
+
 def _location() -> tuple[str, str]:
     """Returns the file of `__main__`, and its name as a module. Either may be empty."""
     main = sys.modules[MAIN]

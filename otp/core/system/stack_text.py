@@ -20,6 +20,9 @@ TASKS_MAX = 2_000
 """Tasks examined in one process. Those with the same stack are shown once."""
 ORDER = "(most recent call first):"
 
+first_hidden: FrameType | None = None
+"""In a fork of a program, this frame and its callers only show where the program has forked."""
+
 
 def describe(interrupted: FrameType | None) -> str:
     """Returns all stacks. `interrupted` is the frame that the signal handler was given."""
@@ -49,7 +52,7 @@ def _current_frames() -> dict[int, FrameType]:
 
 
 def _callers(frame: FrameType | None) -> Iterator[FrameType]:
-    while frame is not None:
+    while frame is not None and frame is not first_hidden:
         yield frame
         frame = frame.f_back
 

@@ -1,0 +1,151 @@
+"""`fork=True`: a pool whose workers are forks of the program, as those of `multiprocessing` are.
+
+Functions go by name. No variables are sent, and no log records or warnings come back, since each
+worker has the program's own.
+"""
+
+from __future__ import annotations
+
+import atexit
+import itertools
+import multiprocessing
+import multiprocessing.util
+import os
+import signal
+import sys
+import threading
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+# A fork could not import it while another thread of the program is doing so.
+import otp.core.script_variables  # noqa: F401
+from otp.client.forked_node import ForkedNode, ProgramSettings
+from otp.core import importer, script
+from otp.core.errors import StartError
+from otp.spec.tree import ChildSpec, Supervisor
+from otp.tasks.held_locks import HeldLocks
+from otp.tasks.pool import OwnPoolThread
+from otp.tasks.runner import PoolRunner
+from otp.worker import patches, process_end
+
+STUCK_CHECK_SECONDS = 0.25
+"""How often an exiting worker checks whether it may be waiting for a lost lock."""
+
+# `multiprocessing` has no public way to adopt a process that it has not forked.
+_process: Any = multiprocessing.process
+_util: Any = multiprocessing.util
+
+_starting: dict[int, _Inheritance] = {}
+"""The pools that the program is starting, by `id`. A fork finds its own here."""
+
+
+def start(
+    spec: ChildSpec, workers: int, preload: tuple[str, ...], *, who: str, worker_name: str
+) -> ForkedPoolThread:
+    """Forks the program for a `task_pool`. Returns its thread, unstarted. Raises StartError."""
+    for name in preload:
+        try:
+            importer.import_module(name)
+        except Exception as error:
+            raise StartError(who=who, reason=f"preload: {name} raised {error!r}") from error
+    if patches.has_removed_epoll():
+        text = "a program with gevent's patches cannot be forked; pass fork=False"
+        raise StartError(who=who, reason=text)
+
+    inheritance = _Inheritance(dict(spec.args), workers, worker_name)
+    key = id(inheritance)
+    # A time limit for the exit would lose the items of a queue that has a slow reader.
+    spec = msgspec.structs.replace(spec, start=ForkedRunner, args={"key": key}, shutdown="infinity")
+    _starting[key] = inheritance
+    try:
+        tree = Supervisor("executor", [spec])
+        node = ForkedNode(tree, inheritance.settings, inheritance.locks.child_exited)
+    finally:
+        del _starting[key]
+
+    try:
+        return ForkedPoolThread(node, spec.id, workers)
+    except BaseException:
+        node.kill_workers_soon()
+        node.stop()
+        raise
+
+
+class ForkedPoolThread(OwnPoolThread):
+    """Stops waiting for the exit of the workers once nobody wants their results."""
+
+    def __init__(self, node: ForkedNode, pool: str, workers: int) -> None:
+        super().__init__(node, pool, workers)
+        self._node = node
+
+    def kill_all(self) -> None:
+        self.run_soon(lambda: self.kill(None))
+        self._node.kill_workers_soon()
+
+    def ended(self) -> None:
+        if self.failure is not None:  # its abandoned calls may never return
+            self._node.kill_workers_soon()
+        super().ended()
+
+
+class _Inheritance:
+    """The state that a worker takes over from the program. None of it is pickled."""
+
+    def __init__(self, arguments: dict[str, Any], workers: int, worker_name: str) -> None:
+        self.arguments = arguments
+        self.settings = ProgramSettings()
+        self.locks = HeldLocks(workers)
+        self.program = script.current().id
+        self.main = sys.modules[script.MAIN]
+        self.processes = [multiprocessing.get_context("fork").Process() for _ in range(workers)]
+        for process in self.processes:
+            process.name = process.name.replace("Process", worker_name)
+
+
+class ForkedRunner(PoolRunner):
+    """A worker that starts and exits as a forked process of `multiprocessing` does."""
+
+    sends_warnings = False
+
+    def __init__(self, key: int) -> None:
+        inheritance = _starting[key]
+        index = int(self._process.path.rpartition("/")[2])
+        script.inherit(inheritance.program, inheritance.main)
+        inheritance.settings.restore()
+        inheritance.locks.enter(index)
+        _become(inheritance.processes[index])
+        atexit.register(_leave, inheritance.locks, index)
+        PoolRunner.restart_timer = None  # the program may be a worker, whose timer no fork has
+        super().__init__(**inheritance.arguments)
+
+
+def _become(process: Any) -> None:
+    """Does what `BaseProcess._bootstrap` does before it runs its target."""
+    multiprocessing.set_start_method("fork", force=True)
+    never_ready, _ = os.pipe()  # a worker does not outlive the program
+    parent = _process._ParentProcess(process._parent_name, process._parent_pid, never_ready)
+    _process._current_process = process
+    _process._parent_process = parent
+    _process._process_counter = itertools.count(1)
+    _util._close_stdin()
+    _util._run_after_forkers()
+
+
+def _leave(locks: HeldLocks, index: int) -> None:
+    """Waits for the worker's threads, processes and queues, unless a crash has left a lock held."""
+
+    def exit_if_stuck(*_: object) -> None:
+        if locks.is_stuck:
+            os._exit(0)
+
+    process_end.flush_standard_streams()
+    signal.signal(signal.SIGALRM, exit_if_stuck)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
+    signal.setitimer(signal.ITIMER_REAL, STUCK_CHECK_SECONDS, STUCK_CHECK_SECONDS)
+    with suppress(RuntimeError):  # a thread pool joins this very thread, if that made the fork
+        threading._shutdown()  # type: ignore[attr-defined]
+    _util._exit_function()
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    locks.leave(index)
