@@ -18,7 +18,7 @@ import socket
 import time
 from concurrent import futures
 from contextlib import ExitStack, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from otp.client.client import ClientLane, envelope
 from otp.client.control_connection import ControlConnection
@@ -41,6 +41,9 @@ from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThrea
 from otp.tasks.runner import Claims, ReleaseScripts, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
+
+if TYPE_CHECKING:
+    from otp.client.forked_node import ForkedNode
 
 OPEN_SECONDS_MAX = 5.0
 """Timeout for a connection to a process."""
@@ -112,7 +115,7 @@ class _Link:
 class OwnPoolThread(PoolThread):
     """Sends the calls of an executor to the processes of its own node, and stops it at the end."""
 
-    def __init__(self, own: StartedNode, pool: str, workers: int) -> None:
+    def __init__(self, own: StartedNode | ForkedNode, pool: str, workers: int) -> None:
         super().__init__(own.run_dir, pool, workers)
         self._own = own
         self._control: ControlConnection | None = None
@@ -155,6 +158,10 @@ class OwnPoolThread(PoolThread):
         self.is_lost = True
         return False
 
+    def kill_all(self) -> None:
+        """Kills all processes that run a call. Any thread may call it."""
+        self.run_soon(lambda: self.kill(None))
+
     def kill(self, future: futures.Future[Any] | None) -> None:
         """Kills the process that runs this call, or with None, all that run one.
 
@@ -164,6 +171,8 @@ class OwnPoolThread(PoolThread):
         def is_wanted(call: PoolCall) -> bool:
             return future is None or (isinstance(call, FutureCall) and call.future is future)
 
+        if future is None:
+            self.is_killed = True
         self.take_back()
         waiting = self._take_all()
         self.again(*(call for call in waiting if not is_wanted(call)))
@@ -388,7 +397,11 @@ class OwnPoolThread(PoolThread):
             for link in self._links.values():
                 self.poll.unregister(link.frames.fileno())
             for call in self._disconnect():
-                call.failed(disconnected(call.request, call.to))
+                call.failed(self.lost_error(call))
+
+    def lost_error(self, call: PoolCall) -> Exception:
+        """Returns the error of a call that was sent before the node exited."""
+        return disconnected(call.request, call.to)
 
     def _exited(self, path: str, reason: Reason, at: float) -> None:
         """Fails the calls that an exit concerns. `at` is its time, as of `time.time()`."""

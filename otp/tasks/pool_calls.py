@@ -194,12 +194,14 @@ class Failure:
 class Item(PoolCall):
     """One item of a `map`. It is pickled shortly before it is sent."""
 
-    __slots__ = ("_is_done", "_results", "is_cancelled")
+    __slots__ = ("_is_done", "_results", "is_cancelled", "receiver")
     sent_max = ITEMS_SENT_MAX
 
     def __init__(self, *call: Any) -> None:
         super().__init__(*call)
         self.is_cancelled = False
+        self.receiver: Callable[[list[Any]], None] | None = None
+        """Gets the results in place of `take`, usually in the executor's thread."""
         self._results: list[Any]
         self._is_done = threading.Lock()
         self._is_done.acquire()
@@ -207,10 +209,14 @@ class Item(PoolCall):
     def begin(self) -> bool:
         return not self.is_cancelled
 
+    def pack(self) -> None:
+        """Pickles the arguments of a single item."""
+        self.data, names = pickling.refer((self._arguments, {}))
+        self._packed = self._packed.with_variables(names)
+
     def prepare(self) -> None:
         if self.data is None:
-            self.data, names = pickling.refer((self._arguments, {}))
-            self._packed = self._packed.with_variables(names)
+            self.pack()
         super().prepare()
 
     def finish(self, value: Any, error: BaseException | None) -> None:
@@ -218,9 +224,12 @@ class Item(PoolCall):
 
     def _put(self, results: list[Any]) -> None:
         self.check_off()
-        self._results = results
         self._arguments = ()
         self.data = self.request = None  # nobody needs the item any more
+        if self.receiver is not None:
+            self.receiver(results)
+            return
+        self._results = results
         self._is_done.release()
 
     def take(self, end: float) -> list[Any]:
@@ -278,7 +287,7 @@ class Chunk(Item):
             self._take_results()
             if len(self._done) < len(self._arguments):
                 self._done.append(Failure(_crash(self.name(), error.reason)))
-            if len(self._done) < len(self._arguments):
+            if len(self._done) < len(self._arguments) and not self.thread.is_killed:
                 self.thread.again(self)
                 return
         self.finish(None, error)
@@ -345,6 +354,8 @@ class PoolThread(CallThread):
         self.sent = 0
         self.is_lost = False
         """True if the executor's own node has exited too early, or cannot be reached."""
+        self.is_killed = False
+        """True after `kill_workers`: no new process may run the rest of a killed chunk."""
         self._files: list[ResultsFile] = []
         self._is_finishing = False
 

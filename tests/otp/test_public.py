@@ -85,4 +85,4 @@ def test_a_star_import_leaves_the_standard_pool_alone() -> None:
     names = {}
     exec("from concurrent.futures import ProcessPoolExecutor\nfrom otp import *", names)
     assert names["ProcessPoolExecutor"].__module__ == "concurrent.futures.process"
-    assert otp._PUBLIC - names.keys() == set()
+    assert otp._PUBLIC - names.keys() == {"ProcessPool"}  # pebble and pathos have this name too

@@ -34,3 +34,11 @@ def with_a_pool(workers: int) -> futures.ProcessPoolExecutor:
     text: str = pool.submit(len, "abc").result()  # type: ignore[assignment]
     print(text)
     return pool
+
+
+def with_a_map_pool() -> None:
+    """The results of `otp.ProcessPool` have the type that the function returns."""
+    with otp.ProcessPool(2) as pool:
+        first: str = next(pool.imap(len, ["abc"]))  # type: ignore[arg-type]
+        texts = pool.map_async(len, ["abc"]).get()
+        print(first, texts[0].upper())  # type: ignore[attr-defined]

@@ -1,0 +1,310 @@
+"""`otp.ProcessPool`: the methods of `multiprocessing.Pool`, on top of our executor.
+
+`map_results` has the objects that the methods return, and `map_jobs` the life of the pool.
+"""
+
+from __future__ import annotations
+
+import math
+import multiprocessing
+import operator
+import threading
+import time
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from functools import partial
+from itertools import islice
+from multiprocessing import pool as standard
+from multiprocessing.context import BaseContext
+from typing import Any, Self, SupportsIndex, TypeVar
+
+from otp.core import script
+from otp.tasks.chunks import run_chunk
+from otp.tasks.executor import Executor
+from otp.tasks.map_jobs import Jobs
+from otp.tasks.map_results import AsyncResult, Feeder, IMapIterator, MapResult
+from otp.tasks.pool_calls import Chunk, Failure, Item
+from otp.worker.call import PackedFunction, pack_call
+
+S = TypeVar("S")
+T = TypeVar("T")
+
+CHUNKS_PER_WORKER = 4
+"""A `map` without a `chunksize` makes this many, as in the standard pool."""
+
+
+class _Executor(Executor):
+    """An executor whose workers start at once, and which the program's exit does not wait for."""
+
+    _name = "otp.ProcessPool"
+    _worker_name = "PoolWorker"
+    _finishes_at_exit = False
+
+    def start(self) -> int:
+        """Starts the workers, and returns their number."""
+        self._start_now()
+        return self._max_workers
+
+    def calls(
+        self, function: Callable[..., Any], rows: Iterable[tuple[Any, ...]], chunksize: int
+    ) -> Iterator[Item]:
+        """Yields the calls for these arguments. Reads and pickles nothing before the first one."""
+        since = time.monotonic()
+        if chunksize == 1:
+            packed, _ = pack_call(function, (), {}, self._snapshot())
+            yield from (Item(function, row, packed, since) for row in rows)
+        else:
+            self._check_run_dir()
+            packed = PackedFunction(partial(run_chunk, function), snapshot=self._snapshot())
+            yield from (Chunk(function, chunk, packed, since) for chunk in _chunks(rows, chunksize))
+
+
+# The base is for `isinstance`, for type checkers, and for its refusal to be pickled.
+class ProcessPool(standard.Pool):
+    """Replaces `multiprocessing.Pool`. A crash fails only the item that it hits.
+
+        if __name__ == "__main__":
+            with otp.ProcessPool(4) as pool:
+                squares = pool.map(square, range(100))
+
+    If a worker dies, or an item takes longer than `call_timeout` seconds, that item raises
+    `TaskFailed`, and the pool keeps working. If `initializer(*initargs)` fails, the waiting calls
+    raise `BrokenProcessPool`. `maxtasksperchild` replaces a worker after that many calls or chunks.
+
+    The workers start at once. If the start method of `context` or of `multiprocessing` is "fork",
+    each of them, even after a crash, is a copy of your program as it is now. Otherwise they run the
+    top level of your script, as with "spawn". `fork` overrides this choice.
+
+    The end of the `with` block terminates the pool, and so does the program's exit. To wait for
+    unfinished calls, use `close` and `join` first.
+    """
+
+    def __init__(
+        self,
+        processes: SupportsIndex | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
+        maxtasksperchild: int | None = None,
+        context: BaseContext | None = None,
+        *,
+        call_timeout: float | None = None,
+        fork: bool | None = None,
+    ) -> None:
+        if processes is not None and operator.index(processes) < 1:
+            raise ValueError("Number of processes must be at least 1")
+        is_count = isinstance(maxtasksperchild, int) and maxtasksperchild > 0
+        if maxtasksperchild is not None and not is_count:
+            raise ValueError("maxtasksperchild must be a positive int or None")
+        if fork is None:
+            fork = _would_fork(context)
+
+        self._executor = _Executor(
+            processes,
+            initializer=initializer,
+            initargs=() if initializer is None else tuple(initargs),
+            max_tasks_per_child=maxtasksperchild,
+            call_timeout=call_timeout,
+            run_script=None if fork else True,
+            fork=fork,
+        )
+        self._processes = self._executor.start()  # libraries read this name of the standard pool
+        self._jobs = Jobs(self._executor)  # after the fork, since it starts a thread
+
+    def apply(
+        self, func: Callable[..., T], args: Iterable[Any] = (), kwds: Mapping[str, Any] = {}
+    ) -> T:
+        """Runs `func(*args, **kwds)` in a worker, and returns its result."""
+        return self.apply_async(func, args, kwds).get()
+
+    def apply_async(
+        self,
+        func: Callable[..., T],
+        args: Iterable[Any] = (),
+        kwds: Mapping[str, Any] = {},
+        callback: Callable[[T], object] | None = None,
+        error_callback: Callable[[BaseException], object] | None = None,
+    ) -> standard.AsyncResult[T]:
+        """Starts `apply`, and returns an object with `get`, `wait`, `ready` and `successful`.
+
+        `callback` gets the result, or `error_callback` the exception. All callbacks of a pool run
+        in one thread. An exception in a callback is printed, and fails no call.
+        """
+        result = AsyncResult(self._jobs, callback, error_callback)
+        with self._jobs.submitting(result, self):
+            try:
+                self._executor.submit(func, *args, **kwds).add_done_callback(result.future_done)
+            except Exception as error:
+                result.settle_soon(Failure(error))
+        return result
+
+    def map(
+        self, func: Callable[[S], T], iterable: Iterable[S], chunksize: int | None = None
+    ) -> list[T]:
+        """Returns `func(item)` for each item, in order. A worker gets `chunksize` items at a time.
+
+        If items fail, it raises the first exception that arrived, after all other items have run.
+        """
+        return self.map_async(func, iterable, chunksize).get()
+
+    def map_async(
+        self,
+        func: Callable[[S], T],
+        iterable: Iterable[S],
+        chunksize: int | None = None,
+        callback: Callable[[list[T]], object] | None = None,
+        error_callback: Callable[[BaseException], object] | None = None,
+    ) -> standard.MapResult[T]:
+        """Starts `map`. The result and the callbacks work as in `apply_async`."""
+        result = MapResult(self._jobs, callback, error_callback)
+        return self._map(result, func, iterable, zip, chunksize)
+
+    def starmap(
+        self,
+        func: Callable[..., T],
+        iterable: Iterable[Iterable[Any]],
+        chunksize: int | None = None,
+    ) -> list[T]:
+        """Works like `map`, but calls `func(*item)`."""
+        return self.starmap_async(func, iterable, chunksize).get()
+
+    def starmap_async(
+        self,
+        func: Callable[..., T],
+        iterable: Iterable[Iterable[Any]],
+        chunksize: int | None = None,
+        callback: Callable[[list[T]], object] | None = None,
+        error_callback: Callable[[BaseException], object] | None = None,
+    ) -> standard.MapResult[T]:
+        """Starts `starmap`. The result and the callbacks work as in `apply_async`."""
+        result = MapResult(self._jobs, callback, error_callback)
+        return self._map(result, func, iterable, partial(map, tuple), chunksize)
+
+    def imap(
+        self, func: Callable[[S], T], iterable: Iterable[S], chunksize: int | None = 1
+    ) -> standard.IMapIterator[T]:
+        """Yields `func(item)` for each item, in order. The iterator also has `next(timeout)`.
+
+        A failed item raises its exception, and the iterator can go on after it. A thread reads the
+        input as the workers need it, so it may be endless. From your first read until `close`, that
+        thread also pauses while you are 64 chunks per worker behind.
+        """
+        return self._imap(func, iterable, chunksize, is_ordered=True)
+
+    def imap_unordered(
+        self, func: Callable[[S], T], iterable: Iterable[S], chunksize: int | None = 1
+    ) -> standard.IMapIterator[T]:
+        """Works like `imap`, but yields the results as they arrive."""
+        return self._imap(func, iterable, chunksize, is_ordered=False)
+
+    def close(self) -> None:
+        """Stops accepting calls. The workers exit when they have finished the earlier ones."""
+        self._jobs.close()
+
+    def terminate(self) -> None:
+        """Kills the running calls, drops the others, and waits until the workers have exited.
+
+        Unfinished results never become ready, and their callbacks do not run. Reading one without a
+        timeout raises RuntimeError.
+        """
+        self._jobs.terminate()
+
+    def join(self) -> None:
+        """Waits for the workers and the callbacks. Call `close` or `terminate` first."""
+        if self._state == standard.RUN:
+            raise ValueError("Pool is still running")
+        self._jobs.join()
+
+    def __enter__(self) -> Self:
+        self._jobs.check_running()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.terminate()
+
+    def __del__(self) -> None:
+        if self._state == standard.RUN:
+            text = f"unclosed running pool {self!r}"
+            self._jobs.close()  # it has no jobs, and the garbage collector must not wait
+            warnings.warn(text, ResourceWarning, stacklevel=2, source=self)
+
+    def __repr__(self) -> str:
+        return f"<otp.ProcessPool state={self._state} pool_size={getattr(self, '_processes', 0)}>"
+
+    @property
+    def _state(self) -> str:
+        return self._jobs.state if hasattr(self, "_jobs") else standard.INIT
+
+    def _map(
+        self,
+        result: MapResult[T],
+        function: Callable[..., T],
+        items: Iterable[Any],
+        to_rows: Callable[[Iterable[Any]], Iterable[tuple[Any, ...]]],
+        chunksize: int | None,
+    ) -> MapResult[T]:
+        self._jobs.check_running()
+        # As in the standard pool, only an input without a length raises here, and not in `get`.
+        if not isinstance(items, Sized):
+            items = list(items)
+        if chunksize is None or len(items) == 0:
+            chunksize = math.ceil(len(items) / (CHUNKS_PER_WORKER * self._processes)) or 1
+        chunksize = _checked(chunksize)
+
+        with self._jobs.submitting(result, self):
+            try:
+                calls = list(self._executor.calls(function, to_rows(items), chunksize))
+                result.expect(calls, chunksize)
+                if calls:
+                    self._executor.add(iter(calls))
+            except Exception as error:
+                result.settle_soon(Failure(error))
+        return result
+
+    def _imap(
+        self,
+        function: Callable[[S], T],
+        items: Iterable[S],
+        chunksize: int | None,
+        *,
+        is_ordered: bool,
+    ) -> IMapIterator[T]:
+        def rows() -> Iterator[tuple[S]]:
+            yield from zip(items)  # even `iter(items)` may block or raise, so the thread calls it
+
+        chunksize = _checked(1 if chunksize is None else chunksize)
+        feeder = Feeder(self._jobs, self._processes)
+        calls = self._executor.calls(function, rows(), chunksize)
+        feed = partial(feeder.run, calls, self._executor.add)
+        with self._jobs.submitting(feeder, self):
+            threading.Thread(target=feed, name="otp.ProcessPool.imap", daemon=True).start()
+        return IMapIterator(feeder, is_ordered=is_ordered, has_chunks=chunksize > 1)
+
+
+def _would_fork(context: BaseContext | None) -> bool:
+    """Whether `multiprocessing` would fork. Asking does not fix its start method."""
+    method = (context or multiprocessing).get_start_method(allow_none=True)
+    if method is None:
+        return script.current().is_forked or multiprocessing.get_all_start_methods()[0] == "fork"
+    return method == "fork"
+
+
+def _checked(chunksize: int) -> int:
+    if chunksize < 1:
+        raise ValueError(f"Chunksize must be 1+, not {chunksize}")
+    return chunksize
+
+
+def _chunks(rows: Iterable[T], size: int) -> Iterator[list[T]]:
+    """Yields lists of rows. If the input raises, the rows before that come first."""
+    rows = iter(rows)
+    while True:
+        chunk: list[T] = []
+        try:
+            chunk.extend(islice(rows, size))
+        except Exception:
+            if chunk:
+                yield chunk
+            raise
+        if not chunk:
+            return
+        yield chunk

@@ -1,0 +1,286 @@
+"""The results that the methods of `otp.ProcessPool` return before their calls have finished.
+
+The standard classes are their bases only for `isinstance` and for type checkers.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent import futures
+from functools import partial
+from itertools import chain
+from multiprocessing import pool as standard
+from queue import Empty, SimpleQueue
+from typing import Any, Generic, TypeVar
+
+from otp.tasks.map_jobs import Jobs
+from otp.tasks.pool_calls import Chunk, Failure, Item
+
+T = TypeVar("T")
+
+UNFINISHED_MAX = 16
+"""Chunks for each worker that an `imap` has read, and that have no result yet."""
+UNREAD_MAX = 64
+"""Finished chunks for each worker at which an `imap` waits for its reader."""
+TERMINATED = (
+    "the pool was terminated before this result arrived; read it inside the `with` block, "
+    "or call close() and join() first"
+)
+
+
+class AsyncResult(standard.ApplyResult[T]):
+    """The result of `apply_async`. It is ready when its callback has run."""
+
+    def __init__(
+        self,
+        jobs: Jobs,
+        callback: Callable[[T], object] | None,
+        error_callback: Callable[[BaseException], object] | None,
+    ) -> None:
+        self._jobs = jobs
+        self._callback = callback
+        self._error_callback = error_callback
+        self._value: Any = None
+        self._has_arrived = False
+        self._is_ready = False
+        self._event = threading.Event()
+        """Set when the result is ready, or never will be."""
+
+    def ready(self) -> bool:
+        """Returns whether the call has finished."""
+        return self._is_ready
+
+    def successful(self) -> bool:
+        """Returns whether the call raised no exception. Raises ValueError if it is not ready."""
+        if not self._is_ready:
+            raise ValueError(f"{self!r} not ready")
+        return type(self._value) is not Failure
+
+    def wait(self, timeout: float | None = None) -> None:
+        """Waits until the result is ready, the pool is terminated, or the time is up."""
+        self._event.wait(timeout)
+
+    def get(self, timeout: float | None = None) -> T:
+        """Returns the result, or raises the call's exception or `multiprocessing.TimeoutError`."""
+        self.wait(timeout)
+        if not self._is_ready:
+            raise _missing(timeout)
+        if type(self._value) is Failure:
+            raise self._value.error
+        value: T = self._value
+        return value
+
+    def pool_changed(self) -> None:
+        # A result that has arrived is still settled, even if its own callback terminates the pool.
+        if self._jobs.is_terminated and not self._has_arrived:
+            self._event.set()
+
+    def future_done(self, future: futures.Future[T]) -> None:
+        if not future.cancelled():  # only `terminate` cancels
+            error = future.exception()
+            self.settle_soon(future.result() if error is None else Failure(error))
+
+    def settle_soon(self, value: T | Failure) -> None:
+        self._jobs.run_soon(partial(self._settle, value))
+
+    def _settle(self, value: Any) -> None:
+        self._has_arrived = True
+        self._value = value
+        try:
+            if type(value) is not Failure:
+                if self._callback:
+                    self._callback(value)
+            elif self._error_callback:
+                self._error_callback(value.error)
+        finally:
+            self._is_ready = True
+            self._jobs.remove(self)
+            self._event.set()
+
+
+class MapResult(AsyncResult[list[T]], standard.MapResult[T]):
+    """The result of `map_async`. It waits for all chunks, and has the error that arrived first."""
+
+    def expect(self, calls: list[Item], chunksize: int) -> None:
+        """Collects the results of these calls, which the executor does not have yet."""
+        # Programs show their progress with these two attributes of the standard class.
+        self._number_left = len(calls)
+        self._chunksize = chunksize
+        self._parts: list[list[Any]] = [[] for _ in calls]
+        self._failure: Failure | None = None
+        for number, call in enumerate(calls):
+            call.receiver = partial(self._receive, number)
+        if not calls:
+            self._callback = None  # as in the standard pool
+            self._settle([])
+
+    def _receive(self, number: int, values: list[Any]) -> None:
+        self._jobs.run_soon(partial(self._collect, number, values))
+
+    def _collect(self, number: int, values: list[Any]) -> None:
+        self._parts[number] = values
+        if self._failure is None:
+            self._failure = next((one for one in values if type(one) is Failure), None)
+        self._number_left -= 1
+        if self._number_left:
+            return
+
+        parts, self._parts = self._parts, []
+        self._settle(_loud(self._failure) if self._failure else list(chain.from_iterable(parts)))
+
+
+class Feeder:
+    """Reads the input of an `imap`, in a thread: it may block, or wait for earlier results."""
+
+    def __init__(self, jobs: Jobs, workers: int) -> None:
+        self._jobs = jobs
+        self._workers = workers
+        self._arrived: SimpleQueue[tuple[int, list[Any]] | None] = SimpleQueue()
+        """The results of chunks, with their numbers. None says that no more will come."""
+        self._unfinished: set[int] = set()
+        self._has_reader = False
+        self.total: int | None = None
+        """The number of chunks, once the input has ended."""
+        self._awaited: Callable[[], bool] | None = None
+        """The condition that the thread waits for."""
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
+
+    def run(self, calls: Iterator[Item], add: Callable[[Item], None]) -> None:
+        number = 0
+        try:
+            for call in calls:
+                self._send(number, call, add)
+                number += 1
+                if self._load() >= 1:
+                    # Waking this thread for each item would cost more than a small item does.
+                    self._wait_for(lambda: self._load() <= 1 / 2)
+                if self._jobs.is_terminated:
+                    return
+        except BaseException as error:  # the reader gets it after the earlier items
+            self._wait_for(lambda: not self._unfinished)
+            self._receive(number, [Failure(error)])
+            number += 1
+
+        self.total = number
+        self._wait_for(lambda: not self._unfinished)
+        self._jobs.remove(self)
+        self._arrived.put(None)
+
+    def take(self, timeout: float | None) -> tuple[int, list[Any]] | None:
+        """Returns the next finished chunk, or None at the end. Raises `queue.Empty`."""
+        self._has_reader = True
+        chunk = self._arrived.get(timeout=timeout)
+        if chunk is None:
+            self._arrived.put(None)  # for the next read
+        self._notify()
+        return chunk
+
+    def pool_changed(self) -> None:
+        self._wakeups.put(None)
+        if self._jobs.is_terminated:
+            self._arrived.put(None)
+
+    def _send(self, number: int, call: Item, add: Callable[[Item], None]) -> None:
+        self._unfinished.add(number)
+        call.receiver = partial(self._receive, number)
+        try:
+            if not isinstance(call, Chunk):
+                call.pack()  # now, since the input may reuse the object for its next item
+            add(call)
+        except Exception as error:
+            self._receive(number, [Failure(error)])
+
+    def _receive(self, number: int, values: list[Any]) -> None:
+        if self._jobs.is_terminated:
+            return
+        self._arrived.put((number, values))
+        self._unfinished.discard(number)
+        self._notify()
+
+    def _load(self) -> float:
+        """Returns how much of the nearer limit is used, where 1 is all of it."""
+        load = len(self._unfinished) / UNFINISHED_MAX
+        # Before its first read, and after `close`, a program may be waiting for all items to run.
+        if self._has_reader and not self._jobs.is_closed:
+            load = max(load, self._arrived.qsize() / UNREAD_MAX)
+        return load / self._workers
+
+    def _wait_for(self, condition: Callable[[], bool]) -> None:
+        while True:
+            self._awaited = condition  # before the check, so that no change goes unnoticed
+            if condition() or self._jobs.is_terminated:
+                self._awaited = None
+                return
+            self._wakeups.get()
+
+    def _notify(self) -> None:
+        condition = self._awaited
+        if condition is not None and condition():
+            self._awaited = None
+            self._wakeups.put(None)
+
+
+class IMapIterator(standard.IMapIterator, Generic[T]):  # type: ignore[type-arg]
+    """The results of `imap` or `imap_unordered`. It can go on after an item that has failed."""
+
+    def __init__(self, feeder: Feeder, *, is_ordered: bool, has_chunks: bool) -> None:
+        self._feeder = feeder
+        self._is_ordered = is_ordered
+        self._has_chunks = has_chunks
+        self._reading = threading.Lock()
+        self._values: deque[Any] = deque()
+        self._taken = 0
+        self._early: dict[int, list[Any]] = {}
+        """Chunks that have overtaken an earlier one. Limiting them would leave workers idle."""
+
+    def next(self, timeout: float | None = None) -> T:
+        """Returns the next result, or raises its exception or `multiprocessing.TimeoutError`."""
+        end = None if timeout is None else time.monotonic() + timeout
+        if not self._reading.acquire(timeout=-1 if timeout is None else max(0, timeout)):
+            raise multiprocessing.TimeoutError
+        try:
+            if not self._values:
+                self._values.extend(self._next_chunk(end))
+            value: T = self._values.popleft()
+        finally:
+            self._reading.release()
+
+        if type(value) is Failure:
+            raise (_loud(value) if self._has_chunks else value).error
+        return value
+
+    def __next__(self, timeout: float | None = None) -> T:
+        return self.next(timeout)
+
+    def _next_chunk(self, end: float | None) -> list[Any]:
+        while self._taken not in self._early:
+            timeout = None if end is None else max(0, end - time.monotonic())
+            try:
+                chunk = self._feeder.take(timeout)
+            except Empty:
+                raise multiprocessing.TimeoutError from None
+            if chunk is None:
+                raise StopIteration if self._feeder.total == self._taken else _missing(timeout)
+            number, values = chunk
+            self._early[number if self._is_ordered else self._taken] = values
+
+        self._taken += 1
+        return self._early.pop(self._taken - 1)
+
+
+def _missing(timeout: float | None) -> Exception:
+    """Returns the error for a result that has not come. The standard pool may wait for ever."""
+    return RuntimeError(TERMINATED) if timeout is None else multiprocessing.TimeoutError()
+
+
+def _loud(failure: Failure) -> Failure:
+    """Replaces a StopIteration, for which the standard pool silently drops part of a chunk."""
+    if not isinstance(failure.error, StopIteration):
+        return failure
+    error = RuntimeError("the function raised StopIteration")
+    error.__cause__ = failure.error
+    return Failure(error)
