@@ -71,7 +71,7 @@ OTP: Final[Tables] = {
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
         "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
-        "variables of a script that share an object or stand for shared memory.",
+        "a script's variables.",
     },
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",

@@ -150,7 +150,7 @@ def announce(variables: dict[str, Contents]) -> None:
             _say(
                 f"{path} stands for a mapped file or shared memory, but a worker gets a private "
                 "copy, so no write reaches another process. Open it in the function that uses it, "
-                "or in the initializer"
+                "or in the initializer, or use an executor with fork=True"
             )
         if contents.shareable and not path.endswith("__"):
             sharing.append((path, contents.shareable))
@@ -160,7 +160,7 @@ def announce(variables: dict[str, Contents]) -> None:
             _say(
                 f"{first} and {second} share an object, but in a worker each has a copy of its "
                 "own. If your code changes that object or looks it up, keep both in one variable, "
-                "create them in the worker, or use otp.ProcessPoolExecutor"
+                "create them in the worker, or use otp.ProcessPoolExecutor with fork=True"
             )
             return
 

@@ -56,10 +56,11 @@ def _mention_once() -> None:
         lines = lost_lines(source, variables, sys.modules.copy())
 
     if lines:
-        _write_to_stderr(notice(path, lines))
+        write_to_stderr(notice(path, lines))
 
 
-def _write_to_stderr(line: str) -> None:
+def write_to_stderr(line: str) -> None:
+    """Writes a notice in one piece."""
     stream = sys.__stderr__
     if stream is None or stream is not sys.stderr:
         sys.stderr.write(line)
@@ -97,9 +98,9 @@ def notice(path: str, lines: dict[int, str]) -> str:
             listed += ", ..."
         also = f" (nor line {listed})"
 
-    advice = "To run the top level in each worker, use otp.ProcessPoolExecutor or run_script=True"
+    advice = "Pass fork=True, or run it in each worker: otp.ProcessPoolExecutor or run_script=True"
     if os.path.basename(path) == "__main__.py":
-        advice = "Workers never run a __main__.py, so repeat this setup in an initializer"
+        advice = "Workers never run a __main__.py, so pass fork=True or use an initializer"
     return (
         f"otp.Executor: workers do not run line {first} of {path}, which {lines[first]}{also}. "
         f"{advice}. To hide this notice, pass run_script=False.\n"

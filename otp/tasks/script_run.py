@@ -16,10 +16,11 @@ import pkgutil
 import sys
 import traceback
 from collections.abc import Callable
+from functools import partial
 from types import CodeType
 from typing import Any, NamedTuple
 
-from otp.core import importer, pickling, script
+from otp.core import importer, marker, pickling, script
 from otp.core.errors import StartError
 from otp.core.pickled import Pickled
 from otp.core.script import MAIN
@@ -46,6 +47,8 @@ class ScriptRun(NamedTuple):
     setup: bytes | Pickled
     who: str
     """The executor's class, for errors."""
+    digests: bytes = b""
+    """Those of the program's variables, marshalled. Empty if no notice is wanted."""
 
     def run(self) -> dict[str, Any]:
         """Runs the top level in this worker. Returns the arguments that had to wait for it."""
@@ -68,7 +71,17 @@ class ScriptRun(NamedTuple):
             sys.argv[:1] = first_argument
 
         setup: dict[str, Any] = pickling.loads(self.setup)
-        return setup
+        return setup | {"check": self._variable_check(setup.get("initializer"))}
+
+    def _variable_check(self, initializer: object) -> Callable[[object], None] | None:
+        """Returns the check for this worker's functions. A replacement does not repeat it."""
+        run_dir, replica = os.environ.get("OTP_NODE_DIR"), os.environ.get("OTP_REPLICA", "0")
+        if not self.digests or not run_dir or not marker.is_first(run_dir, f"check-{replica}"):
+            return None
+        from otp.tasks.variable_notice import VariableCheck
+
+        may_print = partial(marker.is_first, run_dir, "notice")
+        return VariableCheck(self.who, self.code, self.digests, may_print, initializer).check
 
     def _special_variables(self) -> dict[str, Any]:
         """Returns what `runpy` sets before it runs a script or a module."""
@@ -100,7 +113,7 @@ def _guard_error(who: str, problem: str) -> StartError:
     text = (
         f"the workers run the script again, but {problem}; "
         "move the code that starts the work below `if __name__ == '__main__':`, "
-        "or use a plain otp.Executor, which does not run the script"
+        "or use a plain otp.Executor or fork=True, which do not run the script"
     )
     return StartError(who=who, reason=text)
 
@@ -159,9 +172,21 @@ def with_script(arguments: dict[str, Any], who: str) -> dict[str, Any]:
     sys.modules[WORKER_MAIN] = sys.modules[MAIN]  # the classes of results have this module
     if not module:
         file = os.path.normpath(file)  # as "spawn" does after `python ./job.py`
-    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup, who)
+    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup, who, _digests())
     others = {name: value for name, value in arguments.items() if name not in late}
     return others | {"script_run": run}
+
+
+def _digests() -> bytes:
+    if os.environ.get("OTP_SCRIPT_NOTICES") == "0":
+        return b""
+    from otp.tasks import variable_digests
+
+    try:
+        digests = variable_digests.of_program()
+    except Exception:  # a notice must not fail a program, whose threads may be changing a value
+        return b""
+    return marshal.dumps(digests) if digests else b""
 
 
 def _compile(path: str, module: str) -> CodeType:

@@ -56,7 +56,7 @@ def notices(monkeypatch, capsys, tmp_path):
 def test_two_variables_that_share_an_object_are_named_once(notices, source):
     (line,) = notices(source)
     assert line.startswith("otp: a and b share an object")
-    assert "otp.ProcessPoolExecutor" in line
+    assert "otp.ProcessPoolExecutor with fork=True" in line
 
 
 def test_the_attributes_of_classes_are_variables_too(notices):

@@ -196,6 +196,7 @@ def test_each_script_gets_one_line_that_names_the_target_and_the_option(as_main,
     [line] = capsys.readouterr().err.splitlines()
     assert f"line 3 of {main.__file__}, which changes taxes.RATE (nor line 1)" in line
     assert "otp.ProcessPoolExecutor or run_script=True" in line
+    assert "fork=True" in line
 
     as_main(name="other.py")
     lost_setup.mention_once()
