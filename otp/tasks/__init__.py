@@ -8,4 +8,6 @@ if the executor has its own node. `runner` executes the calls in a worker.
 from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`
 says when a script needs that. `program_logging` forwards log records to the caller, with the
 modules `log_*`. `crashes` has the error for a worker that dies.
+
+The modules `variable_*` say when workers that run the script miss a setting of the program.
 """

@@ -459,6 +459,25 @@ def ship():
     try: {}["sku"]
     except KeyError: logger.exception("failed")
 """
+LOGURU_PAY = """
+import sys
+import loguru
+import loguru_bridge
+import otp
+
+
+def pay(order: int) -> None:
+    loguru.logger.debug("checking the card")
+    loguru.logger.bind(order=order).info("paid")
+
+
+if __name__ == "__main__":
+    loguru.logger.remove()
+    loguru.logger.add(sys.stdout, level="INFO", format="{function}: {message} {extra}")
+    loguru_bridge.in_program()
+    with otp.Executor(2, initializer=loguru_bridge.in_worker) as executor:
+        executor.submit(pay, 17).result()
+"""
 LOGURU_SCRIPT = """
 import loguru, loguru_bridge, otp, shipping
 def pay(): loguru.logger.info("paid")
@@ -476,6 +495,7 @@ with otp.Executor(1, initializer=loguru_bridge.in_worker) as executor:
 def test_the_guides_recipe_for_loguru(tmp_path):
     pytest.importorskip("loguru")
     run = page_runner("docs/otp/executor-reference.md", tmp_path)
+    (tmp_path / "pay.py").write_text(LOGURU_PAY)
     assert run("pay.py") == "pay: paid {'order': 17}\n"
 
     (tmp_path / "shipping.py").write_text(LOGURU_MODULE)

@@ -77,7 +77,8 @@ with otp.Executor(1, run_script=True) as executor:
     assert executor.submit(lambda: (colour, taxes.RATE)).result() == ("of the top level", 19)
 """)
 
-    assert (done.returncode, done.stderr) == (0, "")
+    [notice] = done.stderr.splitlines()
+    assert done.returncode == 0 and "value of colour" in notice
     assert runs_in(tmp_path) == ["__main__", "__mp_main__"]
 
 
