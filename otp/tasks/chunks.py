@@ -116,6 +116,8 @@ def run_chunk(function: Callable[..., Any], path: str, items: bytes | Pickled) -
             data = results.grow(end)
         data[start:end] = result
         _HEADER.pack_into(data, 0, end, b"[", count)
+    if len(data) > REUSED_BYTES_MAX:
+        _open.cache_clear()  # the program removes this file, but a mapping would keep its space
 
 
 def _packed(function: Callable[..., Any], value: Any) -> bytes:

@@ -9,22 +9,17 @@ import math
 import multiprocessing
 import operator
 import threading
-import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from functools import partial
-from itertools import islice
 from multiprocessing import pool as standard
 from multiprocessing.context import BaseContext
 from typing import Any, Self, SupportsIndex, TypeVar
 
-from otp.core import script
-from otp.tasks.chunks import run_chunk
-from otp.tasks.executor import Executor
+from otp.tasks.executor import Executor, _map_calls
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.map_results import AsyncResult, Feeder, IMapIterator, MapResult
-from otp.tasks.pool_calls import Chunk, Failure, Item
-from otp.worker.call import PackedFunction, pack_call
+from otp.tasks.pool_calls import Failure, Item
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -49,14 +44,9 @@ class _Executor(Executor):
         self, function: Callable[..., Any], rows: Iterable[tuple[Any, ...]], chunksize: int
     ) -> Iterator[Item]:
         """Yields the calls for these arguments. Reads and pickles nothing before the first one."""
-        since = time.monotonic()
-        if chunksize == 1:
-            packed, _ = pack_call(function, (), {}, self._snapshot())
-            yield from (Item(function, row, packed, since) for row in rows)
-        else:
+        if chunksize > 1:
             self._check_run_dir()
-            packed = PackedFunction(partial(run_chunk, function), snapshot=self._snapshot())
-            yield from (Chunk(function, chunk, packed, since) for chunk in _chunks(rows, chunksize))
+        yield from _map_calls(function, iter(rows), chunksize, self._snapshot())
 
 
 # The base is for `isinstance`, for type checkers, and for its refusal to be pickled.
@@ -222,6 +212,9 @@ class ProcessPool(standard.Pool):
         self.terminate()
 
     def __del__(self) -> None:
+        # At the program's exit, the pool has ended by now, and the globals here may be gone.
+        if not hasattr(self, "_jobs") or self._jobs.is_closed or self._jobs.is_terminated:
+            return
         if self._state == standard.RUN:
             text = f"unclosed running pool {self!r}"
             self._jobs.close()  # it has no jobs, and the garbage collector must not wait
@@ -283,28 +276,10 @@ class ProcessPool(standard.Pool):
 def _would_fork(context: BaseContext | None) -> bool:
     """Whether `multiprocessing` would fork. Asking does not fix its start method."""
     method = (context or multiprocessing).get_start_method(allow_none=True)
-    if method is None:
-        return script.current().is_forked or multiprocessing.get_all_start_methods()[0] == "fork"
-    return method == "fork"
+    return (method or multiprocessing.get_all_start_methods()[0]) == "fork"
 
 
 def _checked(chunksize: int) -> int:
     if chunksize < 1:
         raise ValueError(f"Chunksize must be 1+, not {chunksize}")
     return chunksize
-
-
-def _chunks(rows: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yields lists of rows. If the input raises, the rows before that come first."""
-    rows = iter(rows)
-    while True:
-        chunk: list[T] = []
-        try:
-            chunk.extend(islice(rows, size))
-        except Exception:
-            if chunk:
-                yield chunk
-            raise
-        if not chunk:
-            return
-        yield chunk

@@ -39,6 +39,6 @@ def with_a_pool(workers: int) -> futures.ProcessPoolExecutor:
 def with_a_map_pool() -> None:
     """The results of `otp.ProcessPool` have the type that the function returns."""
     with otp.ProcessPool(2) as pool:
-        first: str = next(pool.imap(len, ["abc"]))  # type: ignore[arg-type]
+        first: str = next(pool.imap(len, ["abc"]))  # type: ignore[assignment]
         texts = pool.map_async(len, ["abc"]).get()
         print(first, texts[0].upper())  # type: ignore[attr-defined]

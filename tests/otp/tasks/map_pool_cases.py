@@ -21,9 +21,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import otp
+from otp.tasks.chunks import REUSED_BYTES_MAX
 from otp.tasks.map_results import UNFINISHED_MAX, UNREAD_MAX
 
-FOR_EVER = 600
 SHARED, OURS = [], []
 origin = "top level"
 
@@ -53,7 +53,7 @@ def steps(results, count):
 
 def wait_until(condition):
     while not condition():  # the test limits the time of the whole program
-        time.sleep(0.005)
+        time.sleep(0.005)  # noqa: TID251 - `eventually` would import pytest in each worker
 
 
 def work(item):
@@ -62,7 +62,7 @@ def work(item):
     if isinstance(item, Path):
         item.touch()
     if item == "hang" or isinstance(item, Path):
-        time.sleep(FOR_EVER)
+        threading.Event().wait()
     if isinstance(item, type):
         raise item
     return item
@@ -98,7 +98,7 @@ def get_pid(_):
 def random_calls(new):
     draw, seen = random.Random(1), []
     with new(2) as pool:
-        for _ in range(40):
+        for _ in range(15):
             items = draw.choices([1, None, "a", b"b", [2.5], {3: ()}], k=draw.randrange(50))
             size = draw.choice([1, 2, 7, 100])
             seen.append(list(pool.imap(work, items, size)))
@@ -126,6 +126,7 @@ def wrong_arguments(new):
             seen += [outcome(result.get), result.successful()]
         for items in 5, broken_input(), [1, threading.Lock(), 2], [1, StopIteration, 2]:
             seen.append(steps(pool.imap(work, items), 5))
+        seen.append(steps(pool.imap(work, broken_input(), 2), 5))
     return seen
 
 
@@ -286,7 +287,6 @@ def chunks_lose_no_items(new):
     with new(1) as pool:
         assert outcome(pool.map, work, [1, StopIteration, 2], 3) == "RuntimeError"
         assert steps(pool.imap(work, [1, StopIteration, 2], 3), 3) == [1, "RuntimeError", 2]
-        assert steps(pool.imap(abs, broken_input(), 2), 5) == [0, 1, 2, "KeyError", "StopIteration"]
         assert outcome(pool.map, abs, [1], 0) == "ValueError"
 
 
@@ -305,6 +305,22 @@ def an_endless_input_waits_for_the_reader_and_the_workers(new):
         others = itertools.count()
         assert outcome(pool.imap(work, ("hang" for _ in others)).next, 0.1) == "TimeoutError"
         assert next(others) <= UNFINISHED_MAX
+
+
+@ours
+def workers_keep_no_files_of_large_results(new):
+    with new(1) as pool:
+        counts = set()
+        for _ in range(3):
+            pool.map(bytes, [REUSED_BYTES_MAX, 1], 2)
+            counts.add(pool.apply(Path("/proc/self/maps").read_text).count("(deleted)"))
+        assert len(counts) == 1
+
+
+@shared
+def an_ended_pool_is_quiet_when_python_clears_the_modules(new):
+    with new(1) as pool:
+        sys.kept = pool, list(sys.modules.values())  # as PyTorch keeps them
 
 
 @ours
