@@ -108,7 +108,7 @@ class ForkedNode:
 
                 process_end.flush_standard_streams()
                 with settings.paused():
-                    self._fork(for_template)
+                    self._process = self._fork(for_template)
                     if self._process is None:
                         template = Template(for_template, on_exit)
                         _become_node(command, config, for_node, settings, template)
@@ -118,10 +118,11 @@ class ForkedNode:
             self._lifeline = start.Lifeline(self._process, channel)
             undo.pop_all()
 
-    def _fork(self, theirs: socket.socket) -> None:
-        """Sets `_process` in the parent, even if Python 3.15 raises its warning about threads.
+    def _fork(self, theirs: socket.socket) -> _ForkedProcess | None:
+        """Returns the child in the parent, and None in the child.
 
-        That comes after the fork, in place of the pid. So the child sends its pid as well.
+        Python 3.15 can raise its warning about threads after the fork, in place of returning the
+        pid. So the child sends its pid as well, for `_reap`.
         """
         try:
             pid = os.fork()
@@ -130,10 +131,10 @@ class ForkedNode:
                 self._process = _ForkedProcess(*_PID.unpack(self._to_template.recv(_PID.size)))
             raise
         if pid:
-            self._process = _ForkedProcess(pid)
-        else:
-            with suppress(OSError):  # the program has died
-                theirs.send(_PID.pack(os.getpid()))
+            return _ForkedProcess(pid)
+        with suppress(OSError):  # the program has died
+            theirs.send(_PID.pack(os.getpid()))
+        return None
 
     def kill_workers_soon(self) -> None:
         """Makes the template kill the workers that do not exit promptly. Thread-safe."""

@@ -262,7 +262,8 @@ def unsent_text(path: str, why: str) -> str:
     """Returns the text of the error for a variable that cannot be pickled."""
     return (
         f"the global variable {path} cannot be sent to another process: {why}; "
-        "create it there, in the initializer or in the function that uses it"
+        "create it there, in the initializer or in the function that uses it, "
+        "or give the executor fork=True"
     )
 
 

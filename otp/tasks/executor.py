@@ -133,6 +133,7 @@ class Executor(futures.Executor):
         self._fork = bool(fork)
         self._may_fork = fork is None and run_script is None
         """True if the program has left the mode to the executor."""
+        self._began_after_ctrl_c = _follows_ctrl_c(sys.exception())
         self._preload = tuple(preload)
         if isinstance(preload, str) or not all(isinstance(name, str) for name in self._preload):
             raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
@@ -292,7 +293,7 @@ class Executor(futures.Executor):
             all_threads = list(self._all_threads)
         if thread is not None:
             thread.finish(cancel=cancel_futures)
-            if self._fork and _follows_ctrl_c(sys.exception()):
+            if self._is_interrupted():
                 _interrupted.add(thread)
         if wait and threading.current_thread() not in all_threads:
             open_streams.join(all_threads, self)
@@ -320,14 +321,14 @@ class Executor(futures.Executor):
         """
         self.shutdown(wait=False, cancel_futures=True)
         if isinstance(self._thread, OwnPoolThread):
-            _kill_all(self._thread)
+            self._thread.kill_all()
 
     terminate_workers = kill_workers
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Waits for all calls. After Ctrl-C, kills running calls and cancels the rest."""
         is_uncaught = kind is not None and issubclass(kind, KeyboardInterrupt)
-        is_handled = self._fork and kind is not None and _follows_ctrl_c(sys.exception())
+        is_handled = kind is not None and self._is_interrupted()
         if is_uncaught or is_handled or self._thread in _interrupted:
             self.kill_workers()
         try:
@@ -363,6 +364,10 @@ class Executor(futures.Executor):
         from otp.tasks import script_run
 
         return script_run.has_script()
+
+    def _is_interrupted(self) -> bool:
+        """Whether the program is handling a Ctrl-C that has interrupted this forking executor."""
+        return self._fork and not self._began_after_ctrl_c and _follows_ctrl_c(sys.exception())
 
     def _is_running(self) -> bool:
         thread = self._thread
@@ -491,13 +496,6 @@ def _stop_unguarded_script() -> None:
             raise script_run.Unguarded
 
 
-def _kill_all(thread: OwnPoolThread) -> None:
-    if hasattr(thread, "kill_all"):
-        thread.kill_all()
-    else:
-        thread.run_soon(partial(thread.kill, None))
-
-
 def _follows_ctrl_c(error: BaseException | None) -> bool:
     """Whether this is a KeyboardInterrupt, or was raised while the program handled one."""
     seen = set()
@@ -546,7 +544,7 @@ def _finish_all() -> None:
         is_interrupted = is_uncaught or thread in _interrupted
         thread.finish(cancel=is_interrupted)
         if is_interrupted and isinstance(thread, OwnPoolThread):
-            _kill_all(thread)
+            thread.kill_all()
     open_streams.join([thread.thread for thread in threads], None)
 
 

@@ -14,7 +14,6 @@ import os
 import signal
 import sys
 import threading
-from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -23,15 +22,17 @@ import msgspec
 import otp.core.script_variables  # noqa: F401
 from otp.client.forked_node import ForkedNode, ProgramSettings
 from otp.core import importer, script
-from otp.core.errors import StartError
+from otp.core.errors import OtpError, StartError
 from otp.spec.tree import ChildSpec, Supervisor
 from otp.tasks.held_locks import HeldLocks
 from otp.tasks.pool import OwnPoolThread
+from otp.tasks.pool_calls import PoolCall, broken_pool
 from otp.tasks.runner import PoolRunner
 from otp.worker import patches, process_end
 
 STUCK_CHECK_SECONDS = 0.25
 """How often an exiting worker checks whether it may be waiting for a lost lock."""
+_LOST = "the processes of the pool have exited; the next call forks the program again"
 
 # `multiprocessing` has no public way to adopt a process that it has not forked.
 _process: Any = multiprocessing.process
@@ -74,15 +75,24 @@ def start(
 
 
 class ForkedPoolThread(OwnPoolThread):
-    """Stops waiting for the exit of the workers once nobody wants their results."""
+    """Sends calls to forked workers, whose exit has no time limit while their results matter."""
 
     def __init__(self, node: ForkedNode, pool: str, workers: int) -> None:
         super().__init__(node, pool, workers)
         self._node = node
 
     def kill_all(self) -> None:
-        self.run_soon(lambda: self.kill(None))
+        super().kill_all()
         self._node.kill_workers_soon()
+
+    def lost_error(self, call: PoolCall) -> Exception:
+        return broken_pool(_LOST, None)
+
+    def fail_all(self, error: Exception) -> None:
+        if isinstance(error, OtpError):  # the node cannot be reached
+            self.is_lost = True
+            error = broken_pool(_LOST, error)
+        super().fail_all(error)
 
     def ended(self) -> None:
         if self.failure is not None:  # its abandoned calls may never return
@@ -131,6 +141,8 @@ def _become(process: Any) -> None:
     _process._process_counter = itertools.count(1)
     _util._close_stdin()
     _util._run_after_forkers()
+    if (thread_pools := sys.modules.get("concurrent.futures.thread")) is not None:
+        thread_pools._threads_queues.clear()  # or the exit would join the thread that has forked
 
 
 def _leave(locks: HeldLocks, index: int) -> None:
@@ -144,8 +156,7 @@ def _leave(locks: HeldLocks, index: int) -> None:
     signal.signal(signal.SIGALRM, exit_if_stuck)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
     signal.setitimer(signal.ITIMER_REAL, STUCK_CHECK_SECONDS, STUCK_CHECK_SECONDS)
-    with suppress(RuntimeError):  # a thread pool joins this very thread, if that made the fork
-        threading._shutdown()  # type: ignore[attr-defined]
+    threading._shutdown()  # type: ignore[attr-defined]
     _util._exit_function()
     signal.setitimer(signal.ITIMER_REAL, 0)
     locks.leave(index)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import socket
 import sys
-import weakref
 from collections.abc import Callable, Collection
 from typing import NoReturn
 
@@ -36,8 +35,6 @@ class Template:
     def __init__(self, lifeline: socket.socket, on_exit: ExitListener) -> None:
         self._lifeline = lifeline
         self._on_exit = on_exit
-        self._finalizers = weakref.finalize._registry  # type: ignore[attr-defined]
-        """Each child drops this registry, which must not destroy the program's objects in it."""
 
     def run(self, node: socket.socket) -> NoReturn:
         """Serves until the node exits."""
@@ -46,6 +43,7 @@ class Template:
         raise_open_files()
         protect_from_oom()
         shared_buffers.disown()
+        process_end.keep_inherited()
 
         # The program may itself be a worker of another node.
         process_end.is_forked_again = False

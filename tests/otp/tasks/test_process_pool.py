@@ -96,13 +96,13 @@ if __name__ == "__main__":
     done = run_python("job.py", cwd=tmp_path)
 
     assert done.stdout.splitlines() == ["top level", "below the guard"] * 2
-    assert done.stderr == ""
+    assert ["value of rate" in line for line in done.stderr.splitlines()] == [True, True]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("guard", ["", "if __name__ == '__main__': pass"])
 def test_the_error_for_a_missing_guard_names_this_class_and_both_ways_out(guard, tmp_path):
-    call = "otp.ProcessPoolExecutor(1).submit(get_rate).result()"
+    call = f"otp.ProcessPoolExecutor(1, fork={None if guard else False}).submit(get_rate).result()"
     write(tmp_path, job_py=f"{SCRIPT}\n{call}\n{guard}")
 
     error = run_python("job.py", cwd=tmp_path).stderr.rpartition("StartError: ")[2]
