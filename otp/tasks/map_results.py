@@ -22,8 +22,10 @@ from otp.tasks.pool_calls import Chunk, Failure, Item
 
 T = TypeVar("T")
 
-UNFINISHED_MAX = 16
-"""Chunks for each worker that an `imap` has read, and that have no result yet."""
+UNFINISHED_MAX = 32
+"""Small items for each worker that an `imap` has read, and that have no result yet."""
+UNFINISHED_LARGE_MAX = 4
+"""The same for chunks and large items, such as the frames of a video."""
 UNREAD_MAX = 64
 """Finished chunks for each worker at which an `imap` waits for its reader."""
 TERMINATED = (
@@ -142,6 +144,7 @@ class Feeder:
         self._arrived: SimpleQueue[tuple[int, list[Any]] | None] = SimpleQueue()
         """The results of chunks, with their numbers. None says that no more will come."""
         self._unfinished: set[int] = set()
+        self._unfinished_max = UNFINISHED_MAX
         self._has_reader = False
         self.total: int | None = None
         """The number of chunks, once the input has ended."""
@@ -190,6 +193,8 @@ class Feeder:
         try:
             if not isinstance(call, Chunk):
                 call.pack()  # now, since the input may reuse the object for its next item
+            is_small = isinstance(call.data, bytes)
+            self._unfinished_max = UNFINISHED_MAX if is_small else UNFINISHED_LARGE_MAX
             add(call)
         except Exception as error:
             self._receive(number, [Failure(error)])
@@ -203,7 +208,7 @@ class Feeder:
 
     def _load(self) -> float:
         """Returns how much of the nearer limit is used, where 1 is all of it."""
-        load = len(self._unfinished) / UNFINISHED_MAX
+        load = len(self._unfinished) / self._unfinished_max
         # Before its first read, and after `close`, a program may be waiting for all items to run.
         if self._has_reader and not self._jobs.is_closed:
             load = max(load, self._arrived.qsize() / UNREAD_MAX)

@@ -18,7 +18,7 @@ from otp.core.errors import TaskFailed
 from otp.core.messages import Reason
 from otp.core.pickled import Pickled
 from otp.tasks.chunks import REUSED_BYTES_MAX, ResultsFile
-from otp.tasks.runner import PLAIN, InitializerFailed, raise_error
+from otp.tasks.runner import PLAIN, PROTOCOL, InitializerFailed, raise_error
 from otp.worker.call import (
     TASK_SECONDS_MAX,
     UNKNOWN_FUNCTION,
@@ -211,6 +211,9 @@ class Item(PoolCall):
 
     def pack(self) -> None:
         """Pickles the arguments of a single item."""
+        if len(self._arguments) == 1 and type(self._arguments[0]) is int:  # as from a `range`
+            self.data = pickle.dumps((self._arguments, {}), PROTOCOL)
+            return
         self.data, names = pickling.refer((self._arguments, {}))
         self._packed = self._packed.with_variables(names)
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import otp
 from otp.tasks.chunks import REUSED_BYTES_MAX
-from otp.tasks.map_results import UNFINISHED_MAX, UNREAD_MAX
+from otp.tasks.map_results import UNFINISHED_LARGE_MAX, UNFINISHED_MAX, UNREAD_MAX
 
 SHARED, OURS = [], []
 origin = "top level"
@@ -302,9 +302,15 @@ def an_endless_input_waits_for_the_reader_and_the_workers(new):
         assert next(numbers) <= UNREAD_MAX + UNFINISHED_MAX
         assert len(list(itertools.islice(results, 4 * UNREAD_MAX))) == 4 * UNREAD_MAX
 
+    with new(1) as pool:
+        pool.apply_async(work, ["hang"])
         others = itertools.count()
-        assert outcome(pool.imap(work, ("hang" for _ in others)).next, 0.1) == "TimeoutError"
+        assert outcome(pool.imap(abs, others).next, 0.1) == "TimeoutError"
         assert next(others) <= UNFINISHED_MAX
+
+        large = itertools.count()
+        assert outcome(pool.imap(len, (bytes(2**20) for _ in large)).next, 0.1) == "TimeoutError"
+        assert next(large) <= UNFINISHED_LARGE_MAX
 
 
 @ours
