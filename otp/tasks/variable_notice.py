@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import marshal
 from collections.abc import Callable
-from contextlib import suppress
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -46,12 +45,14 @@ class VariableCheck:
         self._count += 1
         if self._count > FUNCTIONS_MAX or not self._unchecked:
             return
-        with suppress(Exception):  # a notice must not fail a call
+        try:
             names = self.differing(function)
             if names and self._may_print():
                 from otp.tasks.lost_setup import write_to_stderr  # only now: it imports ast
 
                 write_to_stderr(notice(self._who, names))
+        except Exception:  # a notice must not fail a call, whatever its values or stderr are
+            return
 
     def differing(self, function: object) -> list[str]:
         """Returns the variables and attributes that the function reads, and the program has set."""
