@@ -16,6 +16,7 @@ from multiprocessing import pool as standard
 from multiprocessing.context import BaseContext
 from typing import Any, Self, SupportsIndex, TypeVar
 
+from otp.client.start import StartedNode
 from otp.tasks.executor import Executor, _map_calls
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.map_results import AsyncResult, Feeder, IMapIterator, MapResult
@@ -35,10 +36,16 @@ class _Executor(Executor):
     _worker_name = "PoolWorker"
     _finishes_at_exit = False
 
-    def start(self) -> int:
+    def start(self, *, compares_variables: bool) -> int:
         """Starts the workers, and returns their number."""
+        self._compares_variables = compares_variables
         self._start_now()
         return self._max_workers
+
+    def _start_node(self, arguments: dict[str, Any]) -> StartedNode:
+        if "script_run" in arguments and not self._compares_variables:
+            arguments = arguments | {"script_run": arguments["script_run"]._replace(digests=b"")}
+        return super()._start_node(arguments)
 
     def calls(
         self, function: Callable[..., Any], rows: Iterable[tuple[Any, ...]], chunksize: int
@@ -85,6 +92,8 @@ class ProcessPool(standard.Pool):
         is_count = isinstance(maxtasksperchild, int) and maxtasksperchild > 0
         if maxtasksperchild is not None and not is_count:
             raise ValueError("maxtasksperchild must be a positive int or None")
+        # A pool that follows the start method loses no variable that the standard one would have.
+        compares_variables = fork is not None
         if fork is None:
             fork = _would_fork(context)
 
@@ -97,7 +106,8 @@ class ProcessPool(standard.Pool):
             run_script=None if fork else True,
             fork=fork,
         )
-        self._processes = self._executor.start()  # libraries read this name of the standard pool
+        self._processes = self._executor.start(compares_variables=compares_variables)
+        """Libraries read this name of the standard pool."""
         self._jobs = Jobs(self._executor)  # after the fork, since it starts a thread
 
     def apply(

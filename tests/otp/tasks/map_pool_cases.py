@@ -244,12 +244,13 @@ def the_context_decides(new):
     return seen
 
 
-@shared
+@ours
 def threads_share_a_pool_and_an_iterator(new):
     with new(2) as pool, ThreadPoolExecutor(3) as threads:
         lists = list(threads.map(pool.map, [str] * 9, map(range, range(9))))
         results = pool.imap(abs, range(300))
-        return lists, sorted(threads.map(next, [results] * 300))
+        assert lists == [list("012345678"[:count]) for count in range(9)]
+        assert sorted(threads.map(next, [results] * 300)) == list(range(300))
 
 
 @shared

@@ -39,13 +39,15 @@ def test_it_behaves_like_the_standard_pool(method, name):
     ours = run("otp", method, name)
 
     assert ours.stdout == run("standard", method, name).stdout
-    assert "Traceback" not in ours.stderr
+    assert ours.stderr == ""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("method", "name"), with_methods(cases.OURS))
 def test_it_keeps_its_own_promises(method, name):
-    run("otp", method, name)
+    done = run("otp", method, name)
+
+    assert ("value of origin" in done.stderr) == (name == "fork_overrides_the_start_method")
 
 
 @pytest.mark.parametrize("name", ["__init__", *METHODS])
