@@ -348,11 +348,17 @@ class Executor(futures.Executor):
     def _snapshot(self) -> script.Snapshot:
         """Returns a new snapshot of the script's variables if this call will start new workers."""
         if not self._run_dir and not self._is_running():
-            if self._may_fork and script.current().is_forked:
-                self._fork = True
+            if self._fork or (self._may_fork and script.current().is_forked):
+                self._choose_fork()
             runs = script.current().id if self._fork or self._runs_script() else ""
             self._last_snapshot = script.Snapshot(runs=runs, is_quiet=self._run_script is False)
         return self._last_snapshot
+
+    def _choose_fork(self) -> None:
+        from otp.tasks import shared_tensors
+
+        self._fork = True
+        shared_tensors.watch()
 
     def _runs_script(self) -> bool:
         """Whether new workers run the script."""
@@ -449,7 +455,7 @@ class Executor(futures.Executor):
             except StartError:
                 if not (self._may_fork and script_run.lacks_guard()):
                     raise
-                self._fork = True
+                self._choose_fork()
 
         if self._fork:
             from otp.tasks import forked_pool

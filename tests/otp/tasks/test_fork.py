@@ -242,6 +242,25 @@ def test_a_worker_starts_as_a_process_of_multiprocessing(run):
     run(script, input="typed")
 
 
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_shared_tensor_among_the_arguments_gets_one_notice(run, is_shared, tmp_path):
+    (tmp_path / "torch").mkdir()
+    storage = f"class TypedStorage:\n    def _is_shared(self): return {is_shared}"
+    (tmp_path / "torch/__init__.py").touch()
+    (tmp_path / "torch/storage.py").write_text(storage)
+    script = """
+        from torch.storage import TypedStorage
+
+        class Model:
+            def __init__(self):
+                self.weights = TypedStorage()
+
+        with Executor(1) as pool:
+            call(pool, len, [Model(), Model()])
+    """
+    assert run(script, is_quiet=False).stderr.count("shared tensor") == int(is_shared)
+
+
 def test_a_program_with_gevent_is_refused(run):
     script = """
         import gevent.monkey
