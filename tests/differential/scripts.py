@@ -4,7 +4,7 @@
 
 A script changes small and large variables between its pools, and while older pools are still open.
 The only intended difference is ROW: an open pool gets a change that can be noticed. The result must
-then be that of a direct call.
+then be that of a direct call. With `fork=True`, no difference is intended.
 """
 
 import argparse
@@ -25,6 +25,7 @@ ROW = "your script's variables"
 """In "Differences from `concurrent.futures`", in docs/otp/executor-reference.md."""
 SCRIPT_SECONDS_MAX = 120
 SMALL, LARGE = 3, 40_000
+MODES = ("default", "fork")
 
 HEAD = """
 import array, collections, ctypes, dataclasses, functools, threading
@@ -219,7 +220,7 @@ class Writer:
         self.lines.append("another_visitor()")
 
 
-def _run(source, is_otp, connection):
+def _run(source, mode, connection):
     """Runs a script, and sends its results by line: (what it got, a direct call's result)."""
     results = []
 
@@ -227,12 +228,13 @@ def _run(source, is_otp, connection):
         results.append((sys._getframe(1).f_lineno, *values))
 
     def another_visitor():
-        if is_otp:  # the standard pool could no longer pickle the script's functions
+        if mode == "default":  # a pool that forks could no longer pickle the script's functions
             sys.modules["__main__"] = types.ModuleType("__main__")
 
     standard = partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
     module = sys.modules["__main__"] = types.ModuleType("__main__")
-    module.new_pool = partial(otp.Executor if is_otp else standard, 1)
+    ours = partial(otp.Executor, fork=True) if mode == "fork" else otp.Executor
+    module.new_pool = partial(standard if mode == "standard" else ours, 1)
     module.same, module.current, module.another_visitor = note, note, another_visitor
     try:
         exec(compile(source, "script.py", "exec"), vars(module))
@@ -241,10 +243,10 @@ def _run(source, is_otp, connection):
         connection.send(traceback.format_exc())
 
 
-def results_of(source, is_otp):
+def results_of(source, mode):
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
-    process = context.Process(target=_run, args=(source, is_otp, there))
+    process = context.Process(target=_run, args=(source, mode, there))
     with here, there:
         process.start()
         try:
@@ -255,14 +257,14 @@ def results_of(source, is_otp):
             process.join()
 
 
-def differences(source):
+def differences(source, mode):
     """Returns the differences that the guide does not list, and the number of compared results."""
-    standard, ours = results_of(source, is_otp=False), results_of(source, is_otp=True)
+    standard, ours = results_of(source, "standard"), results_of(source, mode)
     if failures := [one for one in (standard, ours) if isinstance(one, str)]:
         return failures, 0
     found = []
     for (line, forked, *_), (_, got, *direct) in zip(standard, ours, strict=True):
-        if got != (right := direct[0] if direct else forked):
+        if got != (right := direct[0] if direct and mode == "default" else forked):
             found.append(f"line {line}, {source.splitlines()[line - 1]}: {got}, not {right}")
     return found, len(ours)
 
@@ -271,14 +273,19 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seed", type=int, default=0, help="that of the first script")
     parser.add_argument("--scripts", type=int, default=100)
+    parser.add_argument("--mode", choices=MODES, help="compare only this (default: both)")
     options = parser.parse_args()
     otp.Executor  # noqa: B018 - imported once, before the forks
     failed = compared = 0
     for seed in range(options.seed, options.seed + options.scripts):
         source = Writer(seed).write()
-        found, count = differences(source)
-        compared, failed = compared + count, failed + bool(found)
+        found = []
+        for mode in [options.mode] if options.mode else MODES:
+            more, count = differences(source, mode)
+            found += [f"{mode} mode: {one}" for one in more]
+            compared += count
         if found:
+            failed += 1
             print(f"seed {seed}:", *([source] if options.scripts == 1 else []), *found, sep="\n")
     print(f"{failed} of {options.scripts} scripts differ; {compared} results were compared")
     return int(failed > 0)

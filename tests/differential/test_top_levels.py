@@ -1,4 +1,4 @@
-"""With `run_script=True`, random scripts with setup at their top level get what "spawn" gives."""
+"""Random scripts with setup at their top level get what "spawn" or "fork" gives."""
 
 import pytest
 
@@ -18,9 +18,23 @@ def script_with(*parts, command=("job.py",)):
     "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.very_long) for n in range(3, 6))]
 )
 def test_a_random_script_gets_the_results_of_spawn(seed):
-    found, compared = top_levels.differences(top_levels.draw(seed))
+    found, compared = top_levels.differences(top_levels.draw(seed, "spawn"))
     assert found == []
     assert compared > 0
+
+
+@pytest.mark.parametrize("seed", range(6, 10))
+def test_a_random_script_gets_the_results_of_fork(seed):
+    found, compared = top_levels.differences(top_levels.draw(seed, "fork"))
+    assert found == []
+    assert compared > 0
+
+
+def test_workers_that_run_the_script_are_found_to_differ_from_forks(monkeypatch):
+    monkeypatch.setitem(top_levels.OPTIONS, "fork", "run_script=True")
+    script = script_with(Part("pid = os.getpid()", "pid == os.getpid()"))._replace(method="fork")
+    [difference], _ = top_levels.differences(script)
+    assert "True, not" in difference
 
 
 def test_the_path_of_the_script_is_normalized():
@@ -29,7 +43,7 @@ def test_the_path_of_the_script_is_normalized():
 
 
 def test_the_default_mode_is_found_to_differ_and_the_script_is_shrunk(monkeypatch):
-    monkeypatch.setattr(top_levels, "OURS", top_levels.OURS.replace(", run_script=True", ""))
+    monkeypatch.setitem(top_levels.OPTIONS, "spawn", "")
     lost = Part("taxes.RATE = 19", "taxes.gross(100)")
     script = script_with(Part("n = 1", "n"), lost)
 

@@ -45,6 +45,8 @@ class Part(NamedTuple):
     """Runs below the guard, between calls."""
     calls: str = ""
     """More calls, with `pool`."""
+    can_fork: bool = True
+    """False if the probe fails, or gives a random result, in a fork of the program."""
 
 
 def _travels(top: str, value: str) -> Part:
@@ -77,7 +79,9 @@ MODULES = [
         "yaml.safe_load('!k_ a')",
     ),
     Part("import decimal\ndecimal.getcontext().prec = 5", "decimal.Decimal(K) / 7"),
-    Part("import random\nrandom.seed(K)", "random.random()", during="random.seed(0)"),
+    Part(
+        "import random\nrandom.seed(K)", "random.random()", during="random.seed(0)", can_fork=False
+    ),
     Part("import csv\ncsv.register_dialect('d_')", "'d_' in csv.list_dialects()"),
     Part("import builtins\nbuiltins.extra_ = K", "extra_"),
     Part("import socket\nsocket.setdefaulttimeout(K)", "socket.getdefaulttimeout()"),
@@ -211,7 +215,7 @@ VARIABLES = [
     Part("n_ = K\ndef count_():\n    global n_\n    n_ += 1\n    return n_", "count_()", "n_ = 0"),
     Part("seen_ = []", "seen_.append(K), seen_[:]", during="seen_.append(0)"),
     Part("", "'late_' in globals()", before="late_ = K"),
-    Part("n_ = K", "n_", before="globals().pop('n_', 0)"),
+    Part("n_ = K", "n_", before="globals().pop('n_', 0)", can_fork=False),
     Part("NONE_ = object()\ndef get_(value=NONE_): return value is NONE_", "get_(), get_(K)"),
     Part("numbers_ = (n * K for n in range(1000))", "next(numbers_)", during="next(numbers_)"),
     Part(
@@ -232,12 +236,13 @@ VARIABLES = [
         "def serve_():\n    while True: told_.put(asked_.get() + K)\n"
         "threading.Thread(target=serve_, daemon=True).start()",
         "asked_.put(1), told_.get(timeout=60)",
+        can_fork=False,
     ),
     Part("pid_ = os.getpid()", "pid_ == os.getpid()"),
     Part(
         "import asyncio\nn_ = asyncio.run(asyncio.sleep(0, K))", "asyncio.run(asyncio.sleep(0, n_))"
     ),
-    Part("if __name__ != '__main__':\n    n_ = K", "n_"),
+    Part("if __name__ != '__main__':\n    n_ = K", "n_", can_fork=False),
 ]
 
 PROCESS = [

@@ -1,4 +1,4 @@
-"""Runs random scripts with `otp.Executor(run_script=True)`, and with "spawn".
+"""Runs random scripts to compare `run_script=True` with "spawn", and `fork=True` with "fork".
 
     python -m tests.differential.top_levels --seed 7 --scripts 1000
 
@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from itertools import zip_longest
+from itertools import product, zip_longest
 from pathlib import Path
 from textwrap import indent
 from typing import NamedTuple
@@ -24,11 +24,13 @@ from tests.differential.top_level_parts import LIBRARY, PARTS, Part
 SCRIPT_SECONDS_MAX = 120
 SHRUNK_MAX = 3
 """Shrinking runs a script dozens of times. Later differences are printed without their script."""
-OURS = "from otp import Executor\nnew_pool = partial(Executor, 1, run_script=True)"
+OPTIONS = {"spawn": "run_script=True", "fork": "fork=True"}
+"""Our option for each start method."""
+OURS = "from otp import Executor\nnew_pool = partial(Executor, 1, {option})"
 STANDARD = """
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
-new_pool = partial(ProcessPoolExecutor, 1, get_context("spawn"))
+new_pool = partial(ProcessPoolExecutor, 1, get_context("{method}"))
 """
 
 HEAD = '''"""A job."""
@@ -70,6 +72,7 @@ class Script(NamedTuple):
     command: list[str]
     parts: dict[int, Part]
     pools: list[Pool]
+    method: str = "spawn"
 
     def source(self) -> str:
         lines = [HEAD.format(package="." if "kit.job" in self.command else "kit")]
@@ -104,11 +107,12 @@ class Script(NamedTuple):
                         yield self._replace(pools=[*earlier, shorter, *later])
 
 
-def draw(seed: int) -> Script:
+def draw(seed: int, method: str) -> Script:
     chance = random.Random(seed)
-    # "spawn" then starts a process for each call, so such a script is short.
-    has_fresh_workers = chance.random() < 0.1
-    chosen = chance.sample(PARTS, 2 if has_fresh_workers else chance.randrange(4, 12))
+    # "spawn" then starts a process for each call, so such a script is short. "fork" refuses it.
+    has_fresh_workers = chance.random() < 0.1 and method == "spawn"
+    usable = [part for part in PARTS if part.can_fork or method == "spawn"]
+    chosen = chance.sample(usable, 2 if has_fresh_workers else chance.randrange(4, 12))
     parts = {number: _filled(part, number, chance) for number, part in enumerate(chosen)}
 
     pools = []
@@ -128,7 +132,7 @@ def draw(seed: int) -> Script:
             steps += [Step(number, part.during), Step(number, part.calls)]
         chance.shuffle(steps)
         pools.append(Pool(before, options, steps))
-    return Script(chance.choice(COMMANDS), parts, pools)
+    return Script(chance.choice(COMMANDS), parts, pools, method)
 
 
 def _filled(part: Part, number: int, chance: random.Random) -> Part:
@@ -136,7 +140,7 @@ def _filled(part: Part, number: int, chance: random.Random) -> Part:
         code = re.sub(r"\b([A-Za-z]+_)\b", rf"\g<1>{number}", code)
         return re.sub(r"(?<![A-Z])K\b", lambda _: str(chance.randrange(1, 1000)), code)
 
-    return Part(*map(fill, part))
+    return Part(*map(fill, part[:-1]), part.can_fork)
 
 
 def output_of(script: Script, pools: str, folder: Path) -> tuple[list[str], str]:
@@ -168,10 +172,10 @@ def differences(script: Script) -> tuple[list[str], int]:
         (folder / "kit").mkdir()
         for file, content in (LIBRARY | {"job.py": source, "../job.py": source}).items():
             (folder / "kit" / file).write_text(content, encoding="utf-8")
-        standard, failure = output_of(script, STANDARD, folder)
+        standard, failure = output_of(script, STANDARD.format(method=script.method), folder)
         if failure:
-            return [f'the script fails with "spawn": {failure}'], 0
-        ours, failure = output_of(script, OURS, folder)
+            return [f'the script fails with "{script.method}": {failure}'], 0
+        ours, failure = output_of(script, OURS.format(option=OPTIONS[script.method]), folder)
 
     if failure:
         return [f"the script fails with otp: {failure}"], 0
@@ -197,11 +201,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seed", type=int, default=0, help="that of the first script")
     parser.add_argument("--scripts", type=int, default=100)
+    parser.add_argument("--method", choices=OPTIONS, help="compare only this (default: both)")
     options = parser.parse_args()
+    methods = [options.method] if options.method else [*OPTIONS]
 
     failed = compared = 0
-    for seed in range(options.seed, options.seed + options.scripts):
-        script = draw(seed)
+    for seed, method in product(range(options.seed, options.seed + options.scripts), methods):
+        script = draw(seed, method)
         found, count = differences(script)
         compared += count
         if not found:
@@ -211,8 +217,10 @@ def main() -> int:
         if failed <= SHRUNK_MAX:
             script, found = shrink(script, found)
             found.insert(0, script.source())
-        print(f"seed {seed}, python {' '.join(script.command)}:", *found, sep="\n", flush=True)
-    print(f"{failed} of {options.scripts} scripts differ; {compared} results were compared")
+        title = f"seed {seed}, {method}, python {' '.join(script.command)}:"
+        print(title, *found, sep="\n", flush=True)
+    total = options.scripts * len(methods)
+    print(f"{failed} of {total} scripts differ; {compared} results were compared")
     return int(failed > 0)
 
 
