@@ -36,6 +36,7 @@ BENCHMARKS: Final = (
         "on_demand",
         "cost",
         "executor_cost",
+        "forks",
         "restart_cost",
         "age",
     ),

@@ -18,6 +18,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "cost": "either",
     "tasks:pools": "either",
     "tasks:variables": "either",
+    "forks": "either",
     "peers:calls": "full",
     "peers:arrays": "full",
     "peers:starts": "full",
@@ -43,7 +44,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "age": "full",
 }
 """Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
-SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "age")
+SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "forks", "age")
 """The tables of these steps name their own machine and load, so they can be renewed alone."""
 
 

@@ -10,6 +10,7 @@ import msgspec
 
 from benchmarks.age.table import Aging, age_table
 from benchmarks.cost.table import Cost, cost_table, mailroom_table, target_table
+from benchmarks.forks.table import Sample, forks_table
 from benchmarks.manual.steps import SEPARATE, STEPS, Run
 from benchmarks.peers import comparison
 from benchmarks.recovery import table as recovery
@@ -125,6 +126,10 @@ def separate_tables(run: Run) -> dict[str, str]:
         rows = [run.row(step, f"with (a {kind} of .+?);", "{}") for kind in ("list", "dict")]
         times = _table(("the caller's CPU time", "`start_task`", "a call of an executor"), rows)
         blocks["variables"] = f"{times}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get(step := "forks"):
+        pairs = msgspec.convert(run.figure(step, "forks"), dict[str, tuple[Sample, Sample]])
+        blocks["forks"] = f"{forks_table(pairs)}\n\n{_conditions_of(output)}"
+        blocks["fork targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get("age"):
         results = [value for name, value in output.items() if name.startswith("age_")]
         growth = age_table(msgspec.convert(results, list[Aging]))

@@ -24,6 +24,7 @@ from benchmarks.cost.table import CAPS, LINES, MANAGERS, OURS, RELEASED, Cost
 from benchmarks.cost.table import rows as cost_rows
 from benchmarks.durable import __main__ as durable
 from benchmarks.executor_cost import __main__ as executor_cost
+from benchmarks.forks import table as forks
 from benchmarks.manual import __main__ as manual
 from benchmarks.manual import pages
 from benchmarks.manual.steps import SEPARATE, STEPS
@@ -175,6 +176,7 @@ def saved_run(tmp_path, monkeypatch) -> Path:
         figures[name] = {"slowest_ms": 1_500}
     figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
     figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
+    figures["forks"] = dict.fromkeys(forks.LINES, [forks.Sample(1_500, 1_500, 1)] * 2)
     figures["age_restarts"] = Aging("a restart", 10, 0, 0, 0, 1_500, 1_500)
     figures["mailroom_seconds"] = dict.fromkeys(CAPS, 1.5)
     figures |= {"mode": "quick", "processor": "Z80", "busy_percent": 1}
@@ -284,6 +286,14 @@ def test_the_cost_of_an_executor_compares_turn_by_turn_and_can_miss_its_target()
     assert slower.figure / slower.floor == pytest.approx(1.1)
     assert slower.ok is False
     assert executor_cost.row("start", {"today": [1]}).ok is None
+
+
+def test_a_pool_that_forks_has_targets_for_its_memory_or_its_cpu_time() -> None:
+    pairs = dict.fromkeys(forks.LINES, (forks.Sample(2, 3, 13), forks.Sample(10, 10, 10)))
+    met = [row.ok for row in forks.rows(pairs)]
+    assert met[:3] == [None, None, False]
+    assert met[3:6] == [None, False, None]
+    assert "13 MiB (1.30)" in forks.forks_table(pairs)
 
 
 ORPHAN = """

@@ -1,0 +1,1 @@
+"""What a pool costs whose workers are forks of the program."""
