@@ -1,4 +1,4 @@
-"""A real Streamlit server, whose page keeps an executor in `st.cache_resource`."""
+"""A real Streamlit server, whose pages use executors."""
 
 import os
 import socket
@@ -38,6 +38,23 @@ for rate in range(1, 5):
             gate.read()
 st.text(costs)
 """
+MODE_PAGE = """
+import multiprocessing, string
+import otp, streamlit as st
+
+def mode():
+    if hasattr(string, "mark"):
+        return "fork"
+    return "script" if __name__.startswith("__mp_") else "copies"
+
+def main():
+    string.mark = True
+    with otp.{pool} as pool:
+        st.text(pool.apply(mode) if hasattr(pool, "apply") else pool.submit(mode).result())
+
+{guard}main()
+"""
+GUARD = 'if __name__ == "__main__":\n    '
 OPTIONS = (
     "--server.headless=true --server.address=127.0.0.1 --server.fileWatcherType=none "
     "--browser.gatherUsageStats=false"
@@ -104,6 +121,23 @@ def test_two_visitors_keep_their_own_variables(server, tmp_path):
         assert second.click("price=7") == "[7, 14, 21, 28]"
         (tmp_path / "gate").write_text("open")
         assert first.next_text() == "[10, 20, 30, 40]"
+
+
+@pytest.mark.parametrize(
+    ("pool", "guard", "mode"),
+    [
+        ("Executor(1)", "", "copies"),
+        ("ProcessPoolExecutor(1, multiprocessing.get_context('fork'))", "", "copies"),
+        ("ProcessPoolExecutor(1)", GUARD, "script"),
+        ("ProcessPoolExecutor(1)", "", "fork"),
+        ("ProcessPool(1, fork=True)", "", "fork"),
+    ],
+)
+def test_the_mode_of_a_page_is_that_of_a_script(server, tmp_path, pool, guard, mode):
+    (tmp_path / "page.py").write_text(MODE_PAGE.format(pool=pool, guard=guard))
+    for _ in range(2):  # the server outlives the first pool
+        with server.visitor() as visitor:
+            assert visitor.click("") == mode
 
 
 def test_memory_levels_off(server):
