@@ -15,7 +15,7 @@ from functools import partial
 from itertools import chain
 from multiprocessing import pool as standard
 from queue import Empty, SimpleQueue
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.pool_calls import Chunk, Failure, Item
@@ -250,13 +250,13 @@ class IMapIterator(standard.IMapIterator, Generic[T]):  # type: ignore[type-arg]
         try:
             if not self._values:
                 self._values.extend(self._next_chunk(end))
-            value: T = self._values.popleft()
+            value = self._values.popleft()
         finally:
             self._reading.release()
 
         if type(value) is Failure:
             raise (_loud(value) if self._has_chunks else value).error
-        return value
+        return cast(T, value)
 
     def __next__(self, timeout: float | None = None) -> T:
         return self.next(timeout)

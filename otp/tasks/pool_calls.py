@@ -286,7 +286,7 @@ class Chunk(Item):
         self.finish(None, error)
 
     def crashed(self, error: Exception) -> None:
-        if isinstance(error, TaskFailed):
+        if isinstance(error, TaskFailed) and self._file is not None:  # else killed in the queue
             self._take_results()
             if len(self._done) < len(self._arguments):
                 self._done.append(Failure(_crash(self.name(), error.reason)))

@@ -327,7 +327,8 @@ def workers_keep_no_files_of_large_results(new):
 @shared
 def an_ended_pool_is_quiet_when_python_clears_the_modules(new):
     with new(1) as pool:
-        sys.kept = pool, list(sys.modules.values())  # as PyTorch keeps them
+        globals()["kept"] = pool
+        sys.kept = list(sys.modules.values())  # as PyTorch keeps them
 
 
 @ours
