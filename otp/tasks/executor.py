@@ -130,7 +130,7 @@ class Executor(futures.Executor):
         if fork and run_script:
             raise ValueError("fork and run_script: a forked worker does not run the script again")
         self._run_script = run_script
-        self._fork = bool(fork)
+        self.__fork = bool(fork)  # a subclass may have its own `_fork`
         self._may_fork = fork is None and run_script is None
         """True if the program has left the mode to the executor."""
         self._began_after_ctrl_c = _follows_ctrl_c(sys.exception())
@@ -334,7 +334,7 @@ class Executor(futures.Executor):
         try:
             self.shutdown()
         except KeyboardInterrupt:
-            if self._fork:
+            if self.__fork:
                 self.kill_workers()
             raise
 
@@ -348,16 +348,16 @@ class Executor(futures.Executor):
     def _snapshot(self) -> script.Snapshot:
         """Returns a new snapshot of the script's variables if this call will start new workers."""
         if not self._run_dir and not self._is_running():
-            if self._fork or (self._may_fork and script.current().is_forked):
+            if self.__fork or (self._may_fork and script.current().is_forked):
                 self._choose_fork()
-            runs = script.current().id if self._fork or self._runs_script() else ""
+            runs = script.current().id if self.__fork or self._runs_script() else ""
             self._last_snapshot = script.Snapshot(runs=runs, is_quiet=self._run_script is False)
         return self._last_snapshot
 
     def _choose_fork(self) -> None:
         from otp.tasks import shared_tensors
 
-        self._fork = True
+        self.__fork = True
         shared_tensors.watch()
 
     def _runs_script(self) -> bool:
@@ -373,7 +373,7 @@ class Executor(futures.Executor):
 
     def _is_interrupted(self) -> bool:
         """Whether the program is handling a Ctrl-C that has interrupted this forking executor."""
-        return self._fork and not self._began_after_ctrl_c and _follows_ctrl_c(sys.exception())
+        return self.__fork and not self._began_after_ctrl_c and _follows_ctrl_c(sys.exception())
 
     def _is_running(self) -> bool:
         thread = self._thread
@@ -447,7 +447,7 @@ class Executor(futures.Executor):
         check_can_start()  # before the steps that need Linux
 
         arguments = dict(self._spec.args)
-        if self._last_snapshot.runs and not self._fork:
+        if self._last_snapshot.runs and not self.__fork:
             from otp.tasks import script_run
 
             try:
@@ -457,7 +457,7 @@ class Executor(futures.Executor):
                     raise
                 self._choose_fork()
 
-        if self._fork:
+        if self.__fork:
             from otp.tasks import forked_pool
 
             return forked_pool.start(

@@ -40,7 +40,7 @@ class Jobs:
         self._pid = os.getpid()
         self.is_closed = False
         self.is_terminated = False
-        self._unfinished: dict[Job, object] = {}
+        self.unfinished: dict[Job, object] = {}
         """Each job keeps the pool alive, as `Pool().imap(...)` needs."""
         self._submitters: set[int] = set()
         """The threads that may hold a lock of the executor now."""
@@ -65,7 +65,7 @@ class Jobs:
             raise ValueError("Pool not running")  # programs know these words of the standard pool
 
     def remove(self, job: Job) -> None:
-        self._unfinished.pop(job, None)
+        self.unfinished.pop(job, None)
         if self.is_closed:
             self._wake()
 
@@ -74,7 +74,7 @@ class Jobs:
         """Adds a job, whose calls the block then makes. Raises ValueError if it is too late."""
         try:
             self._submitters.add(threading.get_ident())
-            self._unfinished[job] = pool  # first, so that a `close` after the check sees the job
+            self.unfinished[job] = pool  # first, so that a `close` after the check sees the job
             self.check_running()
             yield
         except BaseException:  # such as Ctrl-C: `join` must not wait for calls that were never made
@@ -97,7 +97,7 @@ class Jobs:
             return
         self.is_terminated = True
         self._announce()
-        self._unfinished.clear()
+        self.unfinished.clear()
         if threading.get_ident() not in self._submitters:
             self._stop_workers()
             self.join()
@@ -111,7 +111,7 @@ class Jobs:
             self._thread.join()
 
     def _announce(self) -> None:
-        for job in self._unfinished.copy():
+        for job in self.unfinished.copy():
             job.pool_changed()
         self._wake()
 
@@ -119,7 +119,7 @@ class Jobs:
         self.run_soon(lambda: None)
 
     def _run(self) -> None:
-        while not self.is_closed or self._unfinished:
+        while not self.is_closed or self.unfinished:
             action = self._actions.get()
             if self.is_terminated:
                 break

@@ -108,7 +108,9 @@ class ProcessPool(standard.Pool):
         )
         self._processes = self._executor.start(compares_variables=compares_variables)
         """Libraries read this name of the standard pool."""
-        self._jobs = Jobs(self._executor)  # after the fork, since it starts a thread
+        self._pool_jobs = Jobs(self._executor)  # after the fork, since it starts a thread
+        self._cache = self._pool_jobs.unfinished
+        """Programs limit their backlog by the length of this attribute of the standard pool."""
 
     def apply(
         self, func: Callable[..., T], args: Iterable[Any] = (), kwds: Mapping[str, Any] = {}
@@ -129,8 +131,8 @@ class ProcessPool(standard.Pool):
         `callback` gets the result, or `error_callback` the exception. All callbacks of a pool run
         in one thread. An exception in a callback is printed, and fails no call.
         """
-        result = AsyncResult(self._jobs, callback, error_callback)
-        with self._jobs.submitting(result, self):
+        result = AsyncResult(self._pool_jobs, callback, error_callback)
+        with self._pool_jobs.submitting(result, self):
             try:
                 self._executor.submit(func, *args, **kwds).add_done_callback(result.future_done)
             except Exception as error:
@@ -155,7 +157,7 @@ class ProcessPool(standard.Pool):
         error_callback: Callable[[BaseException], object] | None = None,
     ) -> standard.MapResult[T]:
         """Starts `map`. The result and the callbacks work as in `apply_async`."""
-        result = MapResult(self._jobs, callback, error_callback)
+        result = MapResult(self._pool_jobs, callback, error_callback)
         return self._map(result, func, iterable, zip, chunksize)
 
     def starmap(
@@ -176,7 +178,7 @@ class ProcessPool(standard.Pool):
         error_callback: Callable[[BaseException], object] | None = None,
     ) -> standard.MapResult[T]:
         """Starts `starmap`. The result and the callbacks work as in `apply_async`."""
-        result = MapResult(self._jobs, callback, error_callback)
+        result = MapResult(self._pool_jobs, callback, error_callback)
         return self._map(result, func, iterable, partial(map, tuple), chunksize)
 
     def imap(
@@ -198,7 +200,7 @@ class ProcessPool(standard.Pool):
 
     def close(self) -> None:
         """Stops accepting calls. The workers exit when they have finished the earlier ones."""
-        self._jobs.close()
+        self._pool_jobs.close()
 
     def terminate(self) -> None:
         """Kills the running calls, drops the others, and waits until the workers have exited.
@@ -206,16 +208,16 @@ class ProcessPool(standard.Pool):
         Unfinished results never become ready, and their callbacks do not run. Reading one without a
         timeout raises RuntimeError.
         """
-        self._jobs.terminate()
+        self._pool_jobs.terminate()
 
     def join(self) -> None:
         """Waits for the workers and the callbacks. Call `close` or `terminate` first."""
         if self._state == standard.RUN:
             raise ValueError("Pool is still running")
-        self._jobs.join()
+        self._pool_jobs.join()
 
     def __enter__(self) -> Self:
-        self._jobs.check_running()
+        self._pool_jobs.check_running()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -223,11 +225,12 @@ class ProcessPool(standard.Pool):
 
     def __del__(self) -> None:
         # At the program's exit, the pool has ended by now, and the globals here may be gone.
-        if not hasattr(self, "_jobs") or self._jobs.is_closed or self._jobs.is_terminated:
+        jobs = getattr(self, "_pool_jobs", None)
+        if jobs is None or jobs.is_closed or jobs.is_terminated:
             return
         if self._state == standard.RUN:
             text = f"unclosed running pool {self!r}"
-            self._jobs.close()  # it has no jobs, and the garbage collector must not wait
+            jobs.close()  # it has no jobs, and the garbage collector must not wait
             warnings.warn(text, ResourceWarning, stacklevel=2, source=self)
 
     def __repr__(self) -> str:
@@ -235,7 +238,7 @@ class ProcessPool(standard.Pool):
 
     @property
     def _state(self) -> str:
-        return self._jobs.state if hasattr(self, "_jobs") else standard.INIT
+        return self._pool_jobs.state if hasattr(self, "_pool_jobs") else standard.INIT
 
     def _map(
         self,
@@ -245,7 +248,7 @@ class ProcessPool(standard.Pool):
         to_rows: Callable[[Iterable[Any]], Iterable[tuple[Any, ...]]],
         chunksize: int | None,
     ) -> MapResult[T]:
-        self._jobs.check_running()
+        self._pool_jobs.check_running()
         # As in the standard pool, only an input without a length raises here, and not in `get`.
         if not isinstance(items, Sized):
             items = list(items)
@@ -253,7 +256,7 @@ class ProcessPool(standard.Pool):
             chunksize = math.ceil(len(items) / (CHUNKS_PER_WORKER * self._processes)) or 1
         chunksize = _checked(chunksize)
 
-        with self._jobs.submitting(result, self):
+        with self._pool_jobs.submitting(result, self):
             try:
                 calls = list(self._executor.calls(function, to_rows(items), chunksize))
                 result.expect(calls, chunksize)
@@ -275,10 +278,10 @@ class ProcessPool(standard.Pool):
             yield from zip(items)  # even `iter(items)` may block or raise, so the thread calls it
 
         chunksize = _checked(1 if chunksize is None else chunksize)
-        feeder = Feeder(self._jobs, self._processes)
+        feeder = Feeder(self._pool_jobs, self._processes)
         calls = self._executor.calls(function, rows(), chunksize)
         feed = partial(feeder.run, calls, self._executor.add)
-        with self._jobs.submitting(feeder, self):
+        with self._pool_jobs.submitting(feeder, self):
             threading.Thread(target=feed, name="otp.ProcessPool.imap", daemon=True).start()
         return IMapIterator(feeder, is_ordered=is_ordered, has_chunks=chunksize > 1)
 

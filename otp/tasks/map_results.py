@@ -146,6 +146,7 @@ class Feeder:
         self._unfinished: set[int] = set()
         self._unfinished_max = UNFINISHED_MAX
         self._has_reader = False
+        self._sent = 0
         self.total: int | None = None
         """The number of chunks, once the input has ended."""
         self._awaited: Callable[[], bool] | None = None
@@ -182,6 +183,10 @@ class Feeder:
         self._notify()
         return chunk
 
+    def finished(self) -> int:
+        """Returns the number of finished chunks. It may be too low while others are being sent."""
+        return max(0, self._sent - len(self._unfinished))
+
     def pool_changed(self) -> None:
         self._wakeups.put(None)
         if self._jobs.is_terminated:
@@ -189,6 +194,7 @@ class Feeder:
 
     def _send(self, number: int, call: Item, add: Callable[[Item], None]) -> None:
         self._unfinished.add(number)
+        self._sent += 1
         call.receiver = partial(self._receive, number)
         try:
             if not isinstance(call, Chunk):
@@ -260,6 +266,11 @@ class IMapIterator(standard.IMapIterator, Generic[T]):  # type: ignore[type-arg]
 
     def __next__(self, timeout: float | None = None) -> T:
         return self.next(timeout)
+
+    @property
+    def _index(self) -> int:
+        """Programs show their progress with this attribute of the standard class."""
+        return self._feeder.finished()
 
     def _next_chunk(self, end: float | None) -> list[Any]:
         while self._taken not in self._early:

@@ -111,6 +111,28 @@ def random_calls(new):
 
 
 @shared
+def popular_private_names_show_the_progress(new):
+    with new(1) as pool:
+        results = pool.imap_unordered(work, range(100))
+        wait_until(lambda: not pool._cache)
+        stuck = pool.imap_unordered(work, [1, 2, "hang"])
+        wait_until(lambda: stuck._index >= 2)
+        pool.apply_async(work, [1])
+        return results._index, stuck._index, len(pool._cache)
+
+
+@shared
+def a_subclass_keeps_its_own_list_of_jobs(new):
+    class Recording(new):
+        def __init__(self):
+            super().__init__(1)
+            self._jobs = [self.apply_async(abs, [-1])]
+
+    with Recording() as pool:
+        return [job.get() for job in pool._jobs]
+
+
+@shared
 def wrong_arguments(new):
     seen = [outcome(new, *each) for each in [(0,), ("2",), (1, 5), (1, None, (), 0)]]
     with new(1) as pool:

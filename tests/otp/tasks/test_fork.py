@@ -44,6 +44,19 @@ def test_each_worker_is_a_copy_of_the_program_at_the_first_call(run):
     """)
 
 
+def test_an_attribute_of_a_subclass_does_not_choose_the_mode(run):
+    run("""
+        class Builds(otp.Executor):
+            def __init__(self, fork):
+                super().__init__(1, run_script=False)
+                self._fork = fork
+
+        with Builds("ada/shop") as pool:
+            for stage in "first call", "later":
+                assert call(pool, lambda: stage) == stage
+    """)
+
+
 def test_a_script_without_a_guard_forks_unless_it_chooses_a_mode(run):
     run("""
         def release():
