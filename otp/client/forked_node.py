@@ -32,7 +32,7 @@ from otp.core.system.frozen import python_command
 from otp.core.system.linux import kill_quietly, open_pidfd
 from otp.spec.tree import Supervisor
 from otp.worker import process_end
-from otp.zygote.template import ExitListener, Template
+from otp.zygote.template import Template, Workers
 
 _PID = struct.Struct("=i")
 
@@ -90,7 +90,7 @@ class ProgramSettings:
 class ForkedNode:
     """Starts a node whose workers are forks of this program. Raises StartError and OSError."""
 
-    def __init__(self, tree: Supervisor, settings: ProgramSettings, on_exit: ExitListener) -> None:
+    def __init__(self, tree: Supervisor, settings: ProgramSettings, workers: Workers) -> None:
         command = python_command("otp.node.launch", "--template")
         config = start.make_config(tree)
         self.run_dir = config.run_dir
@@ -110,7 +110,7 @@ class ForkedNode:
                 with settings.paused():
                     self._process = self._fork(for_template)
                     if self._process is None:
-                        template = Template(for_template, on_exit)
+                        template = Template(for_template, workers)
                         _become_node(command, config, for_node, settings, template)
 
             channel = Channel(to_node)
@@ -168,7 +168,6 @@ def _become_node(
 ) -> NoReturn:
     """Forks the template, then executes the node. Neither returns to the program's code."""
     try:
-        os.setsid()
         settings.reset()
         os.environ[NODE_DIR] = config.run_dir
         ours, theirs = socket.socketpair()
@@ -178,6 +177,7 @@ def _become_node(
             lifeline.close()
             template.run(theirs)
 
+        os.setsid()
         fds = [ours.fileno(), start.config_file(config), lifeline.fileno()]
         for fd in map(int, os.listdir("/proc/self/fd")):
             with suppress(OSError):  # the listing's own descriptor

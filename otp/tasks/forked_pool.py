@@ -62,7 +62,7 @@ def start(
     _starting[key] = inheritance
     try:
         tree = Supervisor("executor", [spec])
-        node = ForkedNode(tree, inheritance.settings, inheritance.locks.child_exited)
+        node = ForkedNode(tree, inheritance.settings, inheritance.locks)
     finally:
         del _starting[key]
 

@@ -47,9 +47,13 @@ class HeldLocks:
         """Notes that this worker's exit is no crash."""
         self._pids[index] = 0
 
+    def is_worker(self, pid: int) -> bool:
+        """Whether this process has entered, and not left."""
+        return pid in self._pids
+
     def child_exited(self, reactor: Reactor, pid: int) -> None:
         """After a crash, watches each lock until it is free."""
-        if pid not in self._pids:
+        if not self.is_worker(pid):
             return
         is_watching = bool(self._held_since)
         self._held_since = dict.fromkeys(_inherited_locks(), reactor.now()) | self._held_since

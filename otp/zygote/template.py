@@ -2,15 +2,20 @@
 
 The files, buffers and garbage of this process belong to the program, which still runs. So a
 template imports nothing, and never flushes, removes or collects them.
+
+It stays in the program's process group. There it gets the Ctrl-C of a terminal, and passes it on
+to the workers, which have sessions of their own.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import sys
-from collections.abc import Callable, Collection
-from typing import NoReturn
+from collections.abc import Collection
+from contextlib import suppress
+from typing import NoReturn, Protocol
 
 from otp.core.reactor import Reactor
 from otp.core.system import stack_text, stacks
@@ -22,8 +27,21 @@ from otp.zygote.zygote import Zygote
 KILL_DELAY_SECONDS = 1.0
 """How long children may still run once the program has died, or has stopped waiting for them."""
 
-ExitListener = Callable[[Reactor, int], None]
-"""Runs in the template, with the pid of a child that has exited."""
+_FOR_THE_PROGRAM = (
+    *(signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM),
+    *(signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGUSR1, signal.SIGUSR2),
+)
+"""Signals that a terminal or a script sends to a whole group. The program may survive them."""
+
+
+class Workers(Protocol):
+    """The program's record of its workers. These methods run in the template."""
+
+    def is_worker(self, pid: int) -> bool:
+        """Whether this child runs the program's code."""
+
+    def child_exited(self, reactor: Reactor, pid: int) -> None:
+        """Called for every child."""
 
 
 class Template:
@@ -32,13 +50,14 @@ class Template:
     The node cannot do that: its own lifeline also closes for a shutdown, which may have no limit.
     """
 
-    def __init__(self, lifeline: socket.socket, on_exit: ExitListener) -> None:
+    def __init__(self, lifeline: socket.socket, workers: Workers) -> None:
         self._lifeline = lifeline
-        self._on_exit = on_exit
+        self._workers = workers
 
     def run(self, node: socket.socket) -> NoReturn:
         """Serves until the node exits."""
-        os.setpgid(0, 0)
+        for number in _FOR_THE_PROGRAM:
+            signal.signal(number, signal.SIG_IGN)
         set_process_name("otp-template")
         raise_open_files()
         protect_from_oom()
@@ -59,7 +78,12 @@ class Template:
         os._exit(0)
 
     def started(self, reactor: Reactor, children: Collection[int]) -> None:
-        """Begins to watch the lifeline."""
+        """Begins to watch the lifeline, and to pass on Ctrl-C."""
+
+        def interrupt(*_: object) -> None:
+            for pid in filter(self._workers.is_worker, children):
+                with suppress(OSError):  # it has exited
+                    os.killpg(pid, signal.SIGINT)
 
         def closed() -> None:
             reactor.forget(self._lifeline)
@@ -70,11 +94,12 @@ class Template:
                 kill_quietly(pid)
             reactor.after(KILL_DELAY_SECONDS, kill)  # the node restarts them until it stops
 
+        signal.signal(signal.SIGINT, interrupt)
         reactor.read(self._lifeline, closed)
 
     def child_exited(self, reactor: Reactor, pid: int) -> None:
-        """Tells the program's listener."""
-        self._on_exit(reactor, pid)
+        """Tells the program's record."""
+        self._workers.child_exited(reactor, pid)
 
 
 def _has_resource_tracker() -> bool:

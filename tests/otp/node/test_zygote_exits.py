@@ -14,7 +14,7 @@ from otp.testing import eventually
 @pytest.mark.parametrize(("interval", "gives_up"), [(1, True), (ZYGOTE_EXITS_SECONDS / 2, False)])
 def test_only_recent_exits_make_the_node_give_up(monkeypatch, interval, gives_up):
     monkeypatch.setattr("otp.node.node.kill_all_below", Mock())  # these are children of pytest
-    node = Mock(_stopping=False, _zygote_exits=[])
+    node = Mock(_stopping=False, _zygote_exits=[], _has_template=False)
 
     for number in range(ZYGOTE_EXITS_MAX + 1):
         node._give_up.assert_not_called()

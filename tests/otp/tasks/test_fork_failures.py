@@ -47,8 +47,11 @@ def test_a_timeout_shows_the_call_but_not_where_the_program_forked(run):
     assert "template.py" not in stack
 
 
-def test_a_killed_program_leaves_no_orphans(run):
-    script = """
+@pytest.mark.parametrize("kill", ["kill", "killpg"])
+def test_a_killed_program_leaves_no_orphans(run, kill):
+    script = f"""
+        os.setsid()
+
         def hang_with_child():
             shared.Process(target=hang).start()
             threading.Event().wait()
@@ -56,7 +59,7 @@ def test_a_killed_program_leaves_no_orphans(run):
         pools = [Executor(1), Executor(1)]
         for pool in pools:
             hanging(pool, hang_with_child)
-        os.kill(os.getpid(), signal.SIGKILL)
+        os.{kill}(os.getpid(), signal.SIGKILL)
     """
     run(script, code=-signal.SIGKILL)
 
@@ -187,6 +190,56 @@ def test_ctrl_c_stops_the_program_promptly(run, block, handler, code):
                 {handler}
     """
     run(script, code=code, is_quiet=code >= 0)
+
+
+def test_the_ctrl_c_of_a_terminal_interrupts_the_calls_and_leaves_the_pool_usable(run):
+    script = """
+        os.setsid()
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        cleaned = shared.Event()
+
+        def hang_and_clean():
+            try:
+                began.release()
+                while True:
+                    time.sleep(0.01)
+            finally:
+                cleaned.set()
+
+        with Executor(1) as pool:
+            future = hanging(pool, hang_and_clean)
+            try:
+                os.killpg(0, signal.SIGINT)
+            except KeyboardInterrupt:
+                pass
+            assert isinstance(future.exception(), otp.TaskFailed)
+            assert cleaned.is_set()
+            assert call(pool, abs, -1) == 1
+    """
+    run(script, is_quiet=False)
+
+
+def test_signals_to_the_group_end_no_call_if_the_program_handles_them(run):
+    run("""
+        os.setsid()
+        numbers = [signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGTSTP, signal.SIGUSR1]
+        for number in numbers:
+            signal.signal(number, lambda *_: None)
+        go = shared.Semaphore(0)
+
+        def wait():
+            began.release()
+            return go.acquire()
+
+        with Executor(1) as pool:
+            future = hanging(pool, wait)
+            for number in numbers:
+                os.killpg(0, number)
+            go.release()
+            assert future.result()
+            crash(pool)
+            assert call(pool, abs, -1) == 1
+    """)
 
 
 def test_ctrl_c_during_the_wait_at_the_end_of_the_block_kills_the_calls(run):

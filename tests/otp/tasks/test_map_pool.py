@@ -50,6 +50,10 @@ def test_it_keeps_its_own_promises(method, name):
     assert ("value of origin" in done.stderr) == (name == "fork_overrides_the_start_method")
 
 
+def test_a_crash_in_a_forked_pool_costs_one_item():
+    run("otp", "fork", "a_crash_costs_one_item")
+
+
 @pytest.mark.parametrize("name", ["__init__", *METHODS])
 def test_each_method_is_ours_and_begins_with_the_standard_parameters(name):
     def parameters(kind):
