@@ -54,7 +54,9 @@ class ShardCopy(LogCopy):
         clock: Callable[[], float],
         is_shared: bool = True,
     ) -> None:
-        self.table = Table(store.state().first.position, remember, host.clock_ms() / 1000)
+        first = store.state().first.position
+        # Followers take over without reading the log, and a shorter one would mean more refills.
+        self.table = Table(first, remember, host.clock_ms() / 1000, trims_early=not is_shared)
         self.outbox = Outbox(self.table, clock)
         self._clock, self._stood_still = clock, 0.0
         super().__init__(

@@ -6,6 +6,10 @@ table first, and then takes the changed rows as the next entry.
 There is no snapshot. To trim the log, the writer notes its last position, and writes all older rows
 again, a few in each entry: the sweep. Then it writes a `Mark`. When the mark is committed, the
 entries up to the noted position can go.
+
+Callers wait while a single copy reads its log, and many small entries are slow to read. So such a
+log is also swept early, by its number of entries. An early sweep only adds a few rows to the
+entries of changes: steps of its own would each cost a sync, and delay several calls in a hundred.
 """
 
 from __future__ import annotations
@@ -35,6 +39,12 @@ from otp.durable.state.indexes import CallIndex, DueCalls, SortedKeys
 
 LOG_BYTES_MIN, LOG_FACTOR = 4 << 20, 3
 """A log is trimmed from this size on, if it is so many times as large as its rows."""
+EARLY_ENTRIES_MIN = 1000
+"""An early sweep begins no sooner than so many entries after the last mark."""
+EARLY_BYTES_PER_ENTRY = 2 << 10
+"""It also waits for one entry for so many bytes of rows, which limits its cost per change."""
+EARLY_SWEEP_BYTES = 8 << 10
+"""It adds so much to each entry, in place of `SWEEP_BYTES`."""
 ENTRY_BYTES = 200
 """The size of an entry without its rows: hashes, and its place in the store."""
 SWEEP_BYTES = 64 << 10
@@ -63,10 +73,13 @@ def _schedule(heap: list[tuple[float, str, str]], call: Later) -> None:
 class Table:
     """The rows of a log that begins after position `first`. Request ids last `remember` seconds.
 
-    `started` is the time at which the shard has started.
+    `started` is the time at which the shard has started. `trims_early` allows early sweeps.
     """
 
-    def __init__(self, first: int, remember: float, started: float = 0.0) -> None:
+    def __init__(
+        self, first: int, remember: float, started: float = 0.0, *, trims_early: bool = False
+    ) -> None:
+        self.trims_early = trims_early
         self._remember, self._started = remember, started
         self.begin_after(first)
 
@@ -93,6 +106,7 @@ class Table:
         self._due: list[tuple[float, str, str]] = []  # a heap, which keeps removed calls
         self._swept_due: list[tuple[float, str, str]] = []  # replaces it after the sweep
         self._sweep_upto = 0  # 0 without a sweep
+        self._is_sweep_urgent = False
         self.damaged_before = 0
         """Some entry before this position cannot be read from the log."""
         self._mark, self._mark_position = Mark(0), 0
@@ -397,10 +411,20 @@ class Table:
 
     @property
     def needs_sweep(self) -> bool:
-        """Whether `sweep` has something to do."""
+        """Whether a sweep is due or under way."""
+        return bool(self._sweep_upto) or self._has_many_entries or self.needs_urgent_sweep
+
+    @property
+    def _has_many_entries(self) -> bool:
+        limit = max(EARLY_ENTRIES_MIN, self.row_bytes // EARLY_BYTES_PER_ENTRY)
+        return self.trims_early and self.position - self._mark_position >= limit
+
+    @property
+    def needs_urgent_sweep(self) -> bool:
+        """Whether `sweep` has something to do even without a change."""
         is_long = self.log_bytes >= max(LOG_BYTES_MIN, LOG_FACTOR * self.row_bytes)
         must_go = self._mark.upto < max(self.notes.erased, self.damaged_before) <= self.position
-        return is_long or must_go or bool(self._sweep_upto)
+        return is_long or must_go or (bool(self._sweep_upto) and self._is_sweep_urgent)
 
     def replace_entry(self, position: int) -> None:
         """Makes a damaged entry unnecessary, by writing all rows again from memory."""
@@ -410,21 +434,26 @@ class Table:
 
     def sweep(self) -> None:
         """Writes some of the oldest rows again if the log is too long, and at last a mark."""
-        if not self.needs_sweep:
+        self._is_sweep_urgent = self.needs_urgent_sweep
+        if self._is_sweep_urgent:
+            step_bytes = SWEEP_BYTES
+        elif self.has_changes and self.needs_sweep:
+            step_bytes = EARLY_SWEEP_BYTES
+        else:
             return
         if not self._sweep_upto:
             self._sweep_upto, self._swept_due = self.position, []
             for name in self._new:
                 self._sweep_later(name)
-        limit = self.new_bytes + max(SWEEP_BYTES, self.new_bytes)
+        limit = self.new_bytes + max(step_bytes, self.new_bytes)
         while self._rows:
             name, (position, data) = next(iter(self._rows.items()))
             if position > self._sweep_upto:
                 break
             if self.new_bytes >= limit:
                 return
-            self._remove(name)
-            self._put(name, data)
+            self._rows[name] = (self.position + 1, data)
+            self._rows.move_to_end(name)
             self._add(name, data)
             self._sweep_later(name)
         self.write(Mark(self._sweep_upto))
