@@ -99,7 +99,12 @@ def text(lines: Sequence[bytes]) -> str:
         f"Measured with {machine_of(lines)}.",
         table(rows),
     ]
-    parts += [f"{sum(met)} of {len(met)} targets are met.", *last_lines(missing, notes)]
+    summary = f"{sum(met)} of {len(met)} targets are met."
+    if held := [row.guard_ok for row in rows if row.guard_ok is not None]:
+        unguarded = sum(row.fails for row in rows if not row.guard)
+        summary += f" {sum(held)} of {len(held)} guards hold."
+        summary += f" Missed targets without a guard: {unguarded}."
+    parts += [summary, *last_lines(missing, notes)]
     return "\n\n".join(parts)
 
 

@@ -18,7 +18,11 @@ from contextlib import contextmanager, nullcontext
 
 import msgspec
 
+from benchmarks.guards import guard_limit
+
 HEADINGS = ("benchmark", "measured", "floor", "ratio", "target", "met")
+GUARD_HEADINGS = ("guard", "held")
+VERDICTS = {None: "", True: "yes", False: "NO"}
 LOG_BYTES_MAX = 20_000
 """A benchmark that fails shows so much of the end of its logs."""
 
@@ -57,19 +61,26 @@ class Row(msgspec.Struct, frozen=True):
     floor: float | None = None
     target: str = ""
     ok: bool | None = None
+    guard: str = ""
+    """A looser limit, for a target that is known to be missed. It has no effect on `ok`."""
+    guard_ok: bool | None = None
+
+    @property
+    def fails(self) -> bool:
+        """Whether the row is past its guard or, if it has none, misses its target."""
+        return (self.guard_ok if self.guard else self.ok) is False
 
     def cells(self) -> tuple[str, ...]:
         """Returns the cells as text."""
         floor = f"{number(self.floor)} {self.unit}" if self.floor else ""
         ratio = f"{self.figure / self.floor:.2f} x" if self.floor else ""
-        ok = "" if self.ok is None else "yes" if self.ok else "NO"
         return (
             self.question,
             f"{number(self.figure)} {self.unit}".strip(),
             floor,
             ratio,
             self.target,
-            ok,
+            VERDICTS[self.ok],
         )
 
 
@@ -103,14 +114,24 @@ def number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
+def _judged(row: Row, target: float, judge: Callable[[float], tuple[str, bool]]) -> Row:
+    """Adds the target and any guard. `judge` returns a limit's text, and whether it is kept."""
+    text, ok = judge(target)
+    limit = guard_limit(row.question)
+    guard, guard_ok = ("", None) if limit is None else judge(limit)
+    return msgspec.structs.replace(row, target=text, ok=ok, guard=guard, guard_ok=guard_ok)
+
+
 def at_most_times(question: str, unit: str, figure: float, floor: float, most: float) -> Row:
     """A row with the target `figure <= most * floor`."""
-    return Row(question, unit, figure, floor, f"<= {most:g} x", figure <= most * floor)
+    row = Row(question, unit, figure, floor)
+    return _judged(row, most, lambda limit: (f"<= {limit:g} x", figure <= limit * floor))
 
 
 def at_least_times(question: str, unit: str, figure: float, floor: float, least: float) -> Row:
     """A row with the target `figure >= least * floor`."""
-    return Row(question, unit, figure, floor, f">= {least:g} x", figure >= least * floor)
+    row = Row(question, unit, figure, floor)
+    return _judged(row, least, lambda limit: (f">= {limit:g} x", figure >= limit * floor))
 
 
 def between_times(
@@ -123,22 +144,38 @@ def between_times(
 
 def at_most_more(question: str, unit: str, figure: float, floor: float, most: float) -> Row:
     """A row with the target `figure <= floor + most`."""
-    return Row(question, unit, figure, floor, f"<= +{most:g} {unit}", figure - floor <= most)
+    row = Row(question, unit, figure, floor)
+    return _judged(row, most, lambda limit: (f"<= +{limit:g} {unit}", figure - floor <= limit))
 
 
 def at_most(question: str, unit: str, figure: float, most: float) -> Row:
     """A row with the target `figure <= most`."""
-    return Row(question, unit, figure, None, f"<= {number(most)} {unit}".strip(), figure <= most)
+    row = Row(question, unit, figure)
+    return _judged(row, most, lambda limit: (f"<= {number(limit)} {unit}".strip(), figure <= limit))
 
 
 def at_least(question: str, unit: str, figure: float, least: float) -> Row:
     """A row with the target `figure >= least`."""
-    return Row(question, unit, figure, None, f">= {number(least)} {unit}", figure >= least)
+    row = Row(question, unit, figure)
+    return _judged(row, least, lambda limit: (f">= {number(limit)} {unit}", figure >= limit))
 
 
 def table(rows: Iterable[Row]) -> str:
-    """Formats rows as a Markdown table."""
-    return markdown([HEADINGS, *(row.cells() for row in rows)])
+    """Formats rows as a Markdown table. It has columns for guards only if a row has one."""
+    rows = list(rows)
+    if not any(row.guard for row in rows):
+        return markdown([HEADINGS, *(row.cells() for row in rows)])
+    cells = [(*row.cells(), row.guard, VERDICTS[row.guard_ok]) for row in rows]
+    return markdown([HEADINGS + GUARD_HEADINGS, *cells])
+
+
+def failures(rows: Iterable[Row]) -> list[str]:
+    """A line for each row that fails with `--strict`."""
+    return [
+        f"a {'guard is broken' if row.guard else 'target is missed'}: {row.question}"
+        for row in rows
+        if row.fails
+    ]
 
 
 def markdown(cells: Sequence[Sequence[str]]) -> str:
@@ -255,7 +292,11 @@ def run(
     """
     global _once  # noqa: PLW0603 - a process runs one benchmark
     arguments = parser(f"benchmarks.{question}", description)
-    arguments.add_argument("--strict", action="store_true", help="fail if a target is missed")
+    arguments.add_argument(
+        "--strict",
+        action="store_true",
+        help="fail if a guard is broken, or a target without a guard is missed",
+    )
     parts = measure if isinstance(measure, Mapping) else {question: measure}
     if len(parts) > 1:
         arguments.add_argument("--part", choices=parts, help="measure only this (default: all)")
@@ -273,8 +314,8 @@ def run(
                 figures |= more_figures
                 rows += more_rows
     show(question, figures, rows, as_json=options.json)
-    if options.strict and any(row.ok is False for row in rows):
-        sys.exit("a target is missed")
+    if options.strict and (failed := failures(rows)):
+        sys.exit("\n".join(failed))
 
 
 def show(

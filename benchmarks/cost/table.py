@@ -86,11 +86,12 @@ def cost_table(costs: Mapping[str, Cost]) -> str:
 
 
 def target_table(costs: Mapping[str, Cost]) -> str:
-    """The ratios to the released version and their targets, for contributors."""
-    cells = [("on one core", f"ratio to {RELEASED}", "target for that ratio")]
+    """The ratios to the released version with their targets and guards, for contributors."""
+    cells = [("on one core", f"ratio to {RELEASED}", "target for that ratio", "guard")]
     for name in sorted(LINES, key=WORKER_LINES.__contains__):
         line = LINES[name]
-        cells.append((line.title, f"{costs[name].to_released:.2f}", f"<= {line.target:g}"))
+        guard = rows({name: costs[name]}, {})[-1].guard.removesuffix(" x")
+        cells.append((line.title, f"{costs[name].to_released:.2f}", f"<= {line.target:g}", guard))
     return markdown(cells)
 
 

@@ -1,4 +1,4 @@
-"""The systems, the tables that compare them, and the guards against regressions."""
+"""The systems, the tables that compare them, and the targets against each peer."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ class Contender(NamedTuple):
 
 
 class Line(NamedTuple):
-    """A line of a table. Our figure may be at most `guards[peer]` times that of a peer."""
+    """A line of a table. Our figure may be at most `targets[peer]` times that of a peer."""
 
     title: str
     unit: str
-    guards: Mapping[str, float] = {}
+    targets: Mapping[str, float] = {}
     unsupported: tuple[str, ...] = ()
     """The systems that lack the feature."""
 
@@ -99,7 +99,7 @@ def rows(figures: Figures) -> list[Row]:
             found.append(Row(line.title, line.unit, ours))
         for peer, theirs in peers.items():
             cells = (f"{line.title}; floor: {peer}", line.unit, ours, theirs)
-            most = line.guards.get(peer)
+            most = line.targets.get(peer)
             found.append(at_most_times(*cells, most) if most else Row(*cells))
     return found
 
