@@ -1,6 +1,7 @@
 """Many small tasks: `async_stream` and `otp.Executor` against `ProcessPoolExecutor`.
 
 The part `variables` measures what a large variable of a script costs the caller of each task.
+The part `objects` measures the CPU time of all processes for lists of dataclasses.
 """
 
 from __future__ import annotations
@@ -14,8 +15,11 @@ from concurrent.futures import Executor, ProcessPoolExecutor
 from time import perf_counter
 from typing import Final
 
+import psutil
+
 import otp
 from benchmarks.report import Results, Row, at_most_times, percentile, repeats, run, spread
+from benchmarks.support.cpu import seconds_with_children
 
 PROCESSES: Final = 2
 ITEMS, ITEMS_QUICK = 5_000, 500
@@ -93,6 +97,37 @@ with otp.start(tree) as node, otp.Executor(1) as executor:
         print(statistics.median(cpu_seconds(start) for _ in range(int(sys.argv[1]))))
 """
 """A script that prints its own CPU time for a `start_task`, and for a call of an executor."""
+OBJECTS_TARGET_RATIO: Final = 1.8
+OBJECTS: Final = 2_000
+ORDERS: Final = """
+import concurrent.futures, multiprocessing, sys
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+import otp
+
+@dataclass
+class Order:
+    number: int
+    day: date
+    price: Decimal
+
+def same(value):
+    return value
+
+if __name__ == "__main__":
+    orders = [Order(n, date(2020, 1, 1), Decimal(n)) for n in range(int(sys.argv[1]))]
+    spawn = multiprocessing.get_context("spawn")
+    with (
+        otp.ProcessPoolExecutor(1) as ours,
+        concurrent.futures.ProcessPoolExecutor(1, spawn) as floor,
+    ):
+        for line in sys.stdin:
+            pool = ours if line.strip() == "ours" else floor
+            print(len(pool.submit(same, orders).result()), flush=True)
+"""
+"""A script that sends a list to the pool that each line of its input names, and gets it back."""
+LISTS: Final = 15
 
 
 def compute(item: int) -> int:
@@ -247,5 +282,28 @@ def large_variables(quick: bool) -> Results:
     return {}, rows
 
 
+def objects(quick: bool) -> Results:
+    """The CPU time of all processes for a list of dataclasses, to a worker and back."""
+    times: dict[str, list[float]] = {"ours": [], "floor": []}
+    with tempfile.NamedTemporaryFile("w", suffix=".py") as script:
+        script.write(ORDERS)
+        script.flush()
+        command, pipe = [sys.executable, script.name, str(OBJECTS)], subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as program:
+            assert program.stdout is not None
+            parent = psutil.Process(program.pid)
+            for _ in range(1 + repeats(LISTS)):  # the first list starts the processes
+                family = [parent, *parent.children(recursive=True)]
+                for name, durations in times.items():
+                    before = sum(map(seconds_with_children, family))
+                    print(name, file=program.stdin, flush=True)
+                    assert int(program.stdout.readline()) == OBJECTS
+                    durations.append(sum(map(seconds_with_children, family)) - before)
+
+    ours, floor = (percentile(durations[1:], 0.5) * 1e3 for durations in times.values())
+    question = f"{OBJECTS:,} dataclasses through otp.ProcessPoolExecutor; floor: the standard pool"
+    return {}, [at_most_times(question, "ms", ours, floor, OBJECTS_TARGET_RATIO)]
+
+
 if __name__ == "__main__":
-    run("tasks", __doc__, {"pools": measure, "variables": large_variables})
+    run("tasks", __doc__, {"pools": measure, "variables": large_variables, "objects": objects})

@@ -24,7 +24,6 @@ import threading
 import types
 import typing
 import weakref
-from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType
@@ -48,7 +47,7 @@ from otp.core.module_objects import (
     reduce_sentinel,
 )
 from otp.core.newer import reduce_newer
-from otp.core.pickled import Reduced
+from otp.core.pickled import Reduced, ReducerChain
 from otp.core.script import MAIN, Need, Program
 
 _NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")
@@ -117,13 +116,14 @@ def _make_lru_cache(function: Callable[..., Any], parameters: dict[str, Any]) ->
 
 
 _LRU_CACHE = type(functools.lru_cache(len))
+_CODE_AND_HINTS = (type, FunctionType, _LRU_CACHE, typing.ForwardRef, types.GenericAlias)
 _NAME = re.compile(r"[^\W\d]\w*")
 
 
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
     """Pickles a value with references to the global variables of scripts."""
 
-    dispatch_table: ClassVar[Any] = ChainMap(
+    dispatch_table: ClassVar[Any] = ReducerChain(
         {
             CodeType: _reduce_code,
             WeakKeyDictionary: _reduce_weak_keys,
@@ -147,6 +147,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         self._programs = script.all_programs()
         self._cells: dict[int, Cell] = {}
         self._hints = HintReducer()
+        self._data_classes: dict[int, type] = {}
+        """The classes in this pickle that have passed `_is_data_class`, by their ids."""
 
     def needs(self, program: Program) -> frozenset[Need]:
         """Returns the variables that the value or its code uses. Hints belong to `program`."""
@@ -158,6 +160,20 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
 
     def reducer_override(self, obj: Any) -> Any:
         """Returns how to pickle an object by value or reference. See `pickle.Pickler`."""
+        kind = type(obj)
+        # A proxy claims the class of its target, which may be code.
+        if id(kind) in self._data_classes and getattr(obj, "__class__", None) is kind:
+            if getattr(obj, "__module__", None) == MAIN:
+                return self._reference(obj) or NotImplemented
+            return NotImplemented
+
+        found = self._reduce_any(obj)
+        if found is NotImplemented and _is_data_class(kind):
+            self._data_classes[id(kind)] = kind
+        return found
+
+    def _reduce_any(self, obj: Any) -> Any:
+        """A rule that applies to only some objects of a class needs one in `_is_data_class`."""
         if type(obj) is object:
             return reduce_sentinel(obj)
         if type(obj) is LAZY_IMPORT:
@@ -268,6 +284,16 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
 
     def _needs_text(self, text: str) -> None:
         self._mentioned.update(_NAME.findall(text))
+
+
+def _is_data_class(kind: Any) -> bool:
+    """Whether no object of a class can be code, a type hint, a generator or a constant."""
+    if issubclass(kind, _CODE_AND_HINTS) or kind.__name__ in GENERATORS:
+        return False
+    module = getattr(kind, "__module__", None)
+    if not isinstance(module, str) or module == "typing":
+        return False
+    return kind.__eq__ is not object.__eq__ or not is_library(module)
 
 
 class Cell(Reduced):
