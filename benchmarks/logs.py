@@ -3,12 +3,16 @@
 The program writes lines of 90 bytes. The figure is the CPU time of the program and its supervisor,
 from the first line to the last one in the log file. Without load on the machine, the program needs
 about this time to write. otp and supervisord run in turn, so that other load affects both.
+
+The last row is the CPU time of `otp logs PATH` in a folder with the logs of many children.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import resource
 import subprocess
 import sys
 import tempfile
@@ -35,6 +39,10 @@ from benchmarks.support.programs import SHUTDOWN_S_MAX, installed
 
 TEXT_TARGET_RATIO: Final = 2.5
 JSON_TARGET_RATIO: Final = 6.0
+READ_TARGET_RATIO: Final = 4.0
+CHILDREN_MANY, CHILDREN_FEW = 500, 3
+LINES_PER_CHILD: Final = 500
+READ_S_MAX: Final = 60.0
 BYTES: Final = 20_000_000
 ROUNDS, ROUNDS_QUICK = 7, 3
 WRITE_S_MAX: Final = 60.0
@@ -137,6 +145,30 @@ def supervisord_s(line: str) -> float:
             return writer.write_s(lambda: _family(pid))
 
 
+def read_s(children: int) -> float:
+    """CPU seconds of `otp logs` for one of so many children."""
+    with tempfile.TemporaryDirectory(prefix="bench") as folder:
+        for number in range(children):
+            fields = {"at": time.time(), "node": "n", "path": f"root/p{number}", "stream": "stdout"}
+            line = json.dumps(fields | {"line": "GET /orders 200"}, separators=(",", ":"))
+            Path(folder, f"root@p{number}.log").write_text(f"{line}\n" * LINES_PER_CHILD)
+
+        command = [sys.executable, "-m", "otp", "logs", "--dir", folder, "p1"]
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        assert b"GET /orders" in subprocess.check_output(command, timeout=READ_S_MAX)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
+def reading_row(quick: bool) -> Row:
+    """Reads among many children and among few, in turn."""
+    rounds = range(repeats(ROUNDS_QUICK) if quick else ROUNDS)
+    pairs = [(read_s(CHILDREN_MANY), read_s(CHILDREN_FEW)) for _ in rounds]
+    many, few = (percentile(times, 0.5) * 1e3 for times in zip(*pairs, strict=True))
+    question = f"otp logs PATH among {CHILDREN_MANY} children; floor: among {CHILDREN_FEW}"
+    return at_most_times(question, "ms", many, few, READ_TARGET_RATIO)
+
+
 def measure(quick: bool) -> Results:
     """Runs all measurements."""
     figures: dict[str, object] = {"bytes": BYTES}
@@ -161,7 +193,7 @@ def measure(quick: bool) -> Results:
                 rows.append(at_most_times(question, "ms", median[format], floor, most))
             else:
                 rows.append(Row(question, "ms", median[format]))
-    return figures, rows
+    return figures, [*rows, reading_row(quick)]
 
 
 def main() -> None:

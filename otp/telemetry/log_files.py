@@ -539,12 +539,24 @@ def find_logs(folder: str) -> dict[str, str]:
     """Returns each path that has log lines or a raw file, with the name of its file or link."""
     files = {}
     for name in _names_in(folder):
-        source = _source(folder, name)
-        if line := next(_read_backwards(source), None):
-            files[line.path] = name
-        elif source.raw and os.path.exists(source.file):
-            files[source.path] = name
+        if (path := _last_path(_source(folder, name))) is not None:
+            files[path] = name
     return files
+
+
+def _last_path(source: _Source) -> str | None:
+    """Returns the path of the last line of a log, or that of its raw file."""
+    # The newest file nearly always tells. Finding the rotated ones takes a listing of the folder,
+    # which logs cannot share: it would lack the files that are rotated meanwhile.
+    with contextlib.suppress(OSError):  # `_read_backwards` decides which errors count
+        if line := next(_read_files_backwards(source, [source.file], UNTIMED_MAX), None):
+            return line.path
+        if source.raw and os.path.exists(source.file):
+            return source.path
+
+    if line := next(_read_backwards(source), None):
+        return line.path
+    return source.path if source.raw and os.path.exists(source.file) else None
 
 
 def latest_logs(folder: str, path: str, count: int) -> list[str]:
@@ -623,6 +635,10 @@ def _read_backwards(source: _Source, untimed_max: int = UNTIMED_MAX) -> Iterator
         if source.path:
             return  # somebody has deleted or replaced the folder of a child's own file
         raise
+    yield from _read_files_backwards(source, files, untimed_max)
+
+
+def _read_files_backwards(source: _Source, files: list[str], untimed_max: int) -> Iterator[LogLine]:
     for file in reversed(files):
         try:
             with source.open(file) as stream:
@@ -632,7 +648,9 @@ def _read_backwards(source: _Source, untimed_max: int = UNTIMED_MAX) -> Iterator
                     return
                 path = _path_of(source, file)
                 for lines in _blocks_backwards(stream):
-                    yield from reversed(source.decode(lines, path, 0.0))
+                    # Decodes the last line alone, since `find_logs` needs no other.
+                    yield from source.decode(lines[-1:], path, 0.0)
+                    yield from reversed(source.decode(lines[:-1], path, 0.0))
         except (FileNotFoundError, UnsafePath):
             continue  # rotated in this moment, or replaced by another user
 
