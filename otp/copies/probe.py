@@ -20,7 +20,7 @@ from pathlib import Path
 from otp.copies.copy_requests import COPY_FILE
 from otp.copies.log_user import ErrorMessages
 from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, StoreError
-from otp.copies.store_files import has_damaged_pages
+from otp.copies.store_files import has_damaged_pages, read_ahead
 
 PROBE_CPU_SECONDS_MIN = 3.0
 PROBE_BYTES_PER_SECOND = 1 << 20
@@ -76,6 +76,7 @@ def _probe(folder: Path, key: str, pause: Pause) -> int:
         warnings.simplefilter("ignore", DeprecationWarning)  # the child takes no lock of a thread
         if not (pid := os.fork()):
             try:
+                read_ahead(str(folder / COPY_FILE))
                 _expect_crash(folder)
                 if has_damaged_pages(str(folder)) or not _accepts_changes(folder, key):
                     code = _salvage(folder, key)

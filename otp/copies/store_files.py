@@ -6,6 +6,7 @@ import os
 import resource
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 import lmdb
@@ -14,6 +15,7 @@ import lmdb.verify
 from otp.copies.copy_requests import COPY_FILE
 
 DAMAGED_SUFFIX: Final = "~damaged"  # no key ends like this
+READ_AHEAD_BYTES: Final = 128 << 10  # Linux may cut a longer request to this
 DAMAGE_ERRORS: Final = (
     lmdb.CorruptedError,
     lmdb.PageNotFoundError,
@@ -53,6 +55,13 @@ def has_damaged_pages(folder: str) -> bool:
         return False
     except Exception:  # `VerifyError`, or bytes that the verifier does not expect
         return True
+
+
+def read_ahead(path: str) -> None:
+    """Asks the kernel to load a file. After a reboot, LMDB would wait for each page in turn."""
+    with suppress(OSError), open(path, "rb") as file:
+        for start in range(0, file_bytes(path), READ_AHEAD_BYTES):
+            os.posix_fadvise(file.fileno(), start, READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
 
 
 def needed_bytes(env: lmdb.Environment) -> int:

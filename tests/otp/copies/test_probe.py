@@ -19,7 +19,7 @@ import pytest
 from otp.copies import probe
 from otp.copies.log_user import PLAIN
 from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, WrongCopy
-from otp.copies.store_files import has_damaged_pages
+from otp.copies.store_files import READ_AHEAD_BYTES, has_damaged_pages
 from tests.otp.copies.test_store import KEY, ROOT, begin_after, grow
 
 FILES = int(os.environ.get("OTP_DAMAGED_FILES", "500"))
@@ -195,3 +195,17 @@ def test_a_log_that_hangs_or_crashes_lmdb_is_given_up(tmp_path, monkeypatch, fau
 
 if __name__ == "__main__":
     damage_files(Path(sys.argv[1]))
+
+
+def test_the_probe_asks_the_kernel_for_the_whole_file(tmp_path, monkeypatch):
+    log = Log(tmp_path / "log", sizes=(READ_AHEAD_BYTES,), count=2)
+    fetched = tmp_path / "fetched"  # a file, since the probe is another process
+
+    def fetch(fd, start, size, advice):
+        assert advice == os.POSIX_FADV_WILLNEED and size <= READ_AHEAD_BYTES
+        with fetched.open("ab") as file:
+            file.write(os.pread(fd, size, start))
+
+    monkeypatch.setattr(os, "posix_fadvise", fetch)
+    check(log.folder)
+    assert fetched.read_bytes() == log.good
