@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
+from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
@@ -23,9 +24,11 @@ ERRORS_MAX, ERROR_CHARS_MAX = 1_000, 500
 class SortedKeys:
     """A sorted set of strings. It has buckets, so that a change moves only a few of them."""
 
-    def __init__(self) -> None:
-        self._buckets: list[list[str]] = [[]]
-        self._starts = [""]  # no key of a bucket is below its start
+    def __init__(self, keys: Iterable[str] = ()) -> None:
+        ordered = sorted(keys)
+        size = BUCKET_KEYS_MAX
+        self._buckets = [ordered[at : at + size] for at in range(0, len(ordered), size)] or [[]]
+        self._starts = ["", *ordered[size::size]]  # no key of a bucket is below its start
 
     def add(self, key: str) -> None:
         """Adds a key that is not in the set."""

@@ -17,6 +17,7 @@ from __future__ import annotations
 import heapq
 from collections import OrderedDict
 from collections.abc import Container, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import takewhile
 from typing import Any
 
@@ -80,6 +81,7 @@ class Table:
         self, first: int, remember: float, started: float = 0.0, *, trims_early: bool = False
     ) -> None:
         self.trims_early = trims_early
+        self._is_loading = False
         self._remember, self._started = remember, started
         self.begin_after(first)
 
@@ -182,15 +184,26 @@ class Table:
 
     # ------------------------------------------------------------ changing
 
+    @contextmanager
+    def loading(self) -> Iterator[None]:
+        """Updates `sorted_keys` only after the block: one sort is faster than many insertions."""
+        self._is_loading = True
+        try:
+            yield
+        finally:
+            self._is_loading = False
+            names = dict.keys(self._rows)
+            self.sorted_keys = SortedKeys(key for kind, key, _ in names if kind is State)
+
     def fold(self, rows: Iterable[bytes]) -> None:
         """Adds the next entry of the log. Raises msgspec.DecodeError for an unknown row."""
         self._sweep_upto = 0  # another writer sweeps in its own way
         for data in rows:
             self.log_bytes += len(data)
             self._apply(row := decode_row(data), data)
-            if isinstance(row, Later):  # between two marks, the log has each open one
+            if type(row) is Later:  # between two marks, the log has each open one
                 _schedule(self._swept_due, row)
-            elif isinstance(row, Mark):
+            elif type(row) is Mark:
                 self._due, self._swept_due = self._swept_due, []
                 self._forget_upto(row.upto)
         self.log_bytes += ENTRY_BYTES
@@ -222,11 +235,13 @@ class Table:
     def _apply(self, row: Row, data: bytes) -> Name:
         name: Name
         match row:
-            case State(key, fields):
+            case State():  # a pattern with fields takes several times as long
+                key, fields = row.key, row.fields
                 name = (State, key, "")
                 if change := bool(fields) - self._remove(name):
                     self.keys += change
-                    (self.sorted_keys.add if fields else self.sorted_keys.remove)(key)
+                    if not self._is_loading:
+                        (self.sorted_keys.add if fields else self.sorted_keys.remove)(key)
                 if fields:
                     self._put(name, data)
             case Session() | Remembered():
