@@ -55,6 +55,13 @@ LIMITS = (
 )
 """Each seed draws these limits, so that a short run reaches them."""
 LOG_BYTES_MIN = 1500
+SINGLE_LIMITS = (
+    (table, "LOG_BYTES_MIN", (LOG_BYTES_MIN, 4 * LOG_BYTES_MIN, table.LOG_BYTES_MIN)),
+    (table, "EARLY_ENTRIES_MIN", (1, 3, 10)),
+    (table, "EARLY_BYTES_PER_ENTRY", (200, table.EARLY_BYTES_PER_ENTRY)),
+    (table, "EARLY_SWEEP_BYTES", (1, 300, table.EARLY_SWEEP_BYTES)),
+)
+"""A single copy also draws these, so that its early sweeps either finish or become urgent."""
 
 
 def run(
@@ -74,7 +81,10 @@ def run(
         course = Course.drawn(seed, lasting)
         world = ShardWorld(seed, shape, distance=distance, course=course, tracing=tracing)
         limits = [Change(module, name, world.rng.choice(values)) for module, name, values in LIMITS]
-        if world.shape.trims:
+        if shape.trims and shape.copies == 1 and not shape.resizes:
+            for module, name, values in SINGLE_LIMITS:
+                limits.append(Change(module, name, world.rng.choice(values)))
+        elif shape.trims:
             limits.append(Change(table, "LOG_BYTES_MIN", LOG_BYTES_MIN))
         with changed(*limits, *surroundings(world)):
             return result_of(seed, world, partial(live, world))

@@ -25,7 +25,7 @@ from otp.durable.runner import NoLimits, Runner
 from otp.durable.shard import SLEEP_SECONDS_MAX
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.state.attempt import Attempt
-from otp.replication.events import ReadJournal
+from otp.replication.events import ReadJournal, Save
 from otp.replication.messages import Entry
 from otp.worker.methods import REQUEST_ID
 from tests.simulation.accounts import GROUP, Account
@@ -38,9 +38,11 @@ from tests.simulation.shard_history import (
     Request,
     ShardHistory,
 )
-from tests.simulation.world import CALM, KEY, NEVER, NODES, Host, Shape, World
+from tests.simulation.world import CALM, KEY, NEVER, NODES, Host, Killed, Shape, World
 
 KEYS = ("ann", "bob", "cy")
+TRIM_FAULT_SHARE = 0.1
+"""While a single copy is trimmed, it dies before this share of its saves, and after as many."""
 BUSY_NODES = NODES[::4]
 """Their fronts get most calls, so that batches have several."""
 FIRST_DAY = 1.8e9
@@ -83,6 +85,7 @@ class ShardHost(Host):
             methods=Runner(Account, GROUP, NoLimits()),
             remember=REMEMBER_SECONDS,
             clock=self.clock,
+            is_shared=self.world.shape.copies > 1 or self.world.shape.resizes,
         )
 
     # --- time ----------------------------------------------------------------------------------
@@ -187,6 +190,32 @@ class ShardHost(Host):
     # --- the store, and `CopyHost` --------------------------------------------------------------
 
     path = "memory"
+
+    def apply(self, save: Save) -> None:
+        self._interrupt_trim(save)
+        super().apply(save)
+        self._interrupt_trim(save)
+
+    def _interrupt_trim(self, save: Save) -> None:
+        """Each save is atomic and synced, so a power cut is a kill that takes the fronts along."""
+        world, table = self.world, self.copy.table
+        if world.conditions is CALM or not table.trims_early:
+            return
+        if save.first is not None:
+            moment = "a trim"
+        elif table.needs_sweep:
+            moment = "an urgent sweep" if table.needs_urgent_sweep else "an early sweep"
+        else:
+            return
+        if world.rng.random() >= TRIM_FAULT_SHARE:
+            return
+        fault = world.rng.choice(("kill", "power cut"))
+        world.count(f"{fault} during {moment}")
+        world.log(f"{self.name}: {fault} during {moment}")
+        if fault == "power cut":
+            for front in [*world.fronts.values()]:
+                front.crash()
+        raise Killed
 
     def scan(self, start: int = 1, stop: int | None = None) -> Iterator[Entry]:
         return self.store.scan(start, stop)

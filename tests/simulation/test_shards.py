@@ -21,6 +21,12 @@ FAULTS = (
     "failed calls retried",
     "answered forget",
 )
+TRIMS = tuple(
+    f"{fault} during {moment}"
+    for fault in ("kill", "power cut")
+    for moment in ("an early sweep", "an urgent sweep", "a trim")
+)
+"""What the long runs with a single copy must show."""
 MOVES = (
     *("follower begins later", "writer begins later", "empty copy begins later"),
     *(
@@ -78,7 +84,9 @@ def test_every_guarantee_holds_for_shards(copies: int | str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("copies", "events"), [(1, FAULTS), (3, FAULTS + MOVES)], ids=["1", "3"])
+@pytest.mark.parametrize(
+    ("copies", "events"), [(1, FAULTS + TRIMS), (3, FAULTS + MOVES)], ids=["1", "3"]
+)
 def test_each_fault_happens(copies: int, events: tuple[str, ...]) -> None:
     assert missing_events(copies, events, range(1, 40)) == set()
 

@@ -20,7 +20,8 @@ REMEMBER = 100.0
 
 
 class MemoryShard:
-    def __init__(self, cls=Account):
+    def __init__(self, cls=Account, *, trims_early=False):
+        self.trims_early = trims_early
         self.log: dict[int, list[bytes]] = {}
         self.first = self.last = self.number = 0
         self.now, self.clock = 1000.0, 0.0
@@ -29,7 +30,7 @@ class MemoryShard:
 
     def restart(self, cls=Account):
         """Forgets all but the log."""
-        self.cls, self.table = cls, Table(self.first, REMEMBER)
+        self.cls, self.table = cls, Table(self.first, REMEMBER, trims_early=self.trims_early)
         self.commands = ShardCommands(
             self.table, Runner(cls, "accounts", NO_LIMITS), lambda: self.clock
         )
