@@ -293,7 +293,7 @@ def _is_data_class(kind: Any) -> bool:
     module = getattr(kind, "__module__", None)
     if not isinstance(module, str) or module == "typing":
         return False
-    return kind.__eq__ is not object.__eq__ or not is_library(module)
+    return not is_library(module) or kind.__eq__ is not object.__eq__
 
 
 class Cell(Reduced):

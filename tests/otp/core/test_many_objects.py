@@ -143,3 +143,18 @@ def test_a_reducer_counts_as_soon_as_it_is_registered(table, dump, monkeypatch) 
             return int, ()
 
     assert pickle.loads(dump([Order(1), Registers(), Order(2)])) == [Order(1), 0, "reduced"]
+
+
+class Forwarded:
+    def __get__(self, instance, owner):
+        return instance.value.__eq__
+
+
+class Forwarding(Plain):
+    __eq__ = Forwarded()
+
+
+def test_a_class_whose_eq_needs_an_instance_is_pickled():
+    file = io.BytesIO()
+    Pickler(file).dump([Forwarding(1), Forwarding(2)])
+    assert pickle.loads(file.getvalue()) == [1, 2]
