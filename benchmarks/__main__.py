@@ -38,6 +38,7 @@ BENCHMARKS: Final = (
         "executor_cost",
         "forks",
         "restart_cost",
+        "sizes",
         "age",
     ),
 )

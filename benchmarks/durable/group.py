@@ -35,8 +35,9 @@ class Group:
         endpoints: Sequence[str],
         stack: ExitStack,
         environ: Mapping[str, str] | None = None,
+        actor: type[Account] = Account,
     ) -> None:
-        self._environ = environ
+        self._environ, self._actor = environ, actor
         self._folder, self._endpoints, self._stack = folder, list(endpoints), stack
         ports = free_ports(len(NAMES))
         self._addresses = {n: f"127.0.0.1:{port}" for n, port in zip(NAMES, ports, strict=True)}
@@ -57,7 +58,7 @@ class Group:
             "etcd": {"endpoints": self._endpoints},
         }
         tree = otp.Supervisor(
-            "bank", children=[otp.ChildSpec("accounts", Account, durable=durable)]
+            "bank", children=[otp.ChildSpec("accounts", self._actor, durable=durable)]
         )
         peers = {other: address for other, address in self._addresses.items() if other != name}
         listen, authkey = self._addresses[name], str(self._authkey)
@@ -66,14 +67,14 @@ class Group:
         )
         self.nodes[number] = self._stack.enter_context(node)
 
-    def writer(self) -> int:
+    def writer(self, within: float = COMPLETE_S_MAX) -> int:
         """Waits until all copies of all shards are complete. Returns the writer's node for KEY."""
 
         def writers() -> list[int]:
             found = [self._writer_of(shard) for shard in range(SHARDS)]
             return [] if -1 in found else found
 
-        found = eventually(writers, within=COMPLETE_S_MAX, ignoring=(otp.OtpError,))
+        found = eventually(writers, within=within, ignoring=(otp.OtpError,))
         return found[shard_of(KEY, SHARDS)]
 
     def _writer_of(self, shard: int) -> int:

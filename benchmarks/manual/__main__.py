@@ -1,4 +1,4 @@
-"""Measures and writes all tables of the benchmark pages, and the picture of recovery times.
+"""Measures and writes all tables of the benchmark pages, and the pictures of recovery times.
 
 Each step saves a line of JSON. If a figure is missing, no page changes. benchmarks/README.md lists
 what to install.
@@ -110,9 +110,10 @@ def main() -> None:
         else:
             pages.write(tables(Run(lines)))
         pages.PICTURE.write_text(picture.draw_recovery(pages.recovery_times()), encoding="utf-8")
+        pages.SIZES_PICTURE.write_text(picture.draw_sizes(pages.times_by_size()), encoding="utf-8")
     except (OSError, ValueError, msgspec.DecodeError) as error:
         sys.exit(f"cannot write the pages: {error}")
-    print(*pages.PAGES, pages.PICTURE, sep="\n")
+    print(*pages.PAGES, pages.PICTURE, pages.SIZES_PICTURE, sep="\n")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Writes measured tables into the docs, and reads the times for the picture from there.
+"""Writes measured tables into the docs, and reads the times for the pictures from there.
 
-A table lies between `<!-- measured: NAME -->` and `<!-- end -->`. The picture is drawn from the
-pages, so it always agrees with them.
+A table lies between `<!-- measured: NAME -->` and `<!-- end -->`. The pictures are drawn from the
+pages, so the two always agree.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ PAGES: Final = (
     ROOT / "benchmarks/README.md",
 )
 PICTURE: Final = ROOT / "docs/pictures/recovery.svg"
+SIZES_PICTURE: Final = ROOT / "docs/pictures/recovery-by-size.svg"
 BLOCK: Final = re.compile(r"<!-- measured: (.+?) -->\n(.*?)<!-- end -->", re.S)
 
 
@@ -43,7 +44,7 @@ def write(tables: Mapping[str, str]) -> None:
 
 def milliseconds(name: str) -> dict[str, dict[str, float]]:
     """The cells in ms of a table, by row and column."""
-    lines = read()[name].strip().splitlines()
+    lines = [line for line in read()[name].splitlines() if line.startswith("|")]
     headings, _, *rows = ([cell.strip(" *") for cell in line.split("|")[1:-1]] for line in lines)
     return {
         row[0]: {
@@ -52,6 +53,14 @@ def milliseconds(name: str) -> dict[str, dict[str, float]]:
             if cell.endswith(" ms")
         }
         for row in rows
+    }
+
+
+def times_by_size() -> dict[str, dict[int, float]]:
+    """The lines of the plot, in ms for each number of keys or ballots."""
+    return {
+        name: {int(size.replace(",", "")): ms for size, ms in times.items()}
+        for name, times in milliseconds("sizes").items()
     }
 
 

@@ -33,6 +33,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "recovery:sizes": "either",
     "recovery:rolling": "either",
     "recovery:singletons": "either",
+    "sizes:plot": "either",
     "elections:nats": "full",
     "web": "either",
     "votes:page": "either",
@@ -44,7 +45,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "age": "full",
 }
 """Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
-SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "forks", "age")
+SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "forks", "sizes:plot", "age")
 """The tables of these steps name their own machine and load, so they can be renewed alone."""
 
 

@@ -130,6 +130,9 @@ def separate_tables(run: Run) -> dict[str, str]:
         pairs = msgspec.convert(run.figure(step, "forks"), dict[str, tuple[Sample, Sample]])
         blocks["forks"] = f"{forks_table(pairs)}\n\n{_conditions_of(output)}"
         blocks["fork targets"] = table(row for row in run.rows(step) if row.target)
+    if output := run.outputs.get(step := "sizes:plot"):
+        times = _sizes(run.figure(step, "sizes"), run.figure(step, "recovery_seconds"))
+        blocks["sizes"] = f"{times}\n\n{_conditions_of(output)}"
     if output := run.outputs.get("age"):
         results = [value for name, value in output.items() if name.startswith("age_")]
         growth = age_table(msgspec.convert(results, list[Aging]))
@@ -151,6 +154,11 @@ def _table(headings: Sequence[str], rows: Sequence[Row]) -> str:
         for row in rows
     ]
     return markdown([headings, *(row[: len(headings)] for row in cells)])
+
+
+def _sizes(sizes: Sequence[int], lines: Mapping[str, Sequence[float]]) -> str:
+    cells = [(name, *(_quantity(s * 1e3, "ms") for s in line)) for name, line in lines.items()]
+    return markdown([("keys or ballots", *(f"{size:,}" for size in sizes)), *cells])
 
 
 def _bare_processes(run: Run) -> str:

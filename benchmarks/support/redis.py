@@ -18,6 +18,7 @@ from benchmarks.support.socket_load import READ_BYTES, REPLY_S_MAX
 
 START_S_MAX: Final = 20.0
 POLL_S: Final = 0.05
+SOCKET_FILE: Final = "redis.sock"
 
 
 def installed() -> bool:
@@ -25,20 +26,25 @@ def installed() -> bool:
     return shutil.which("redis-server") is not None
 
 
-@contextmanager
-def redis_on_disk(folder: Path) -> Iterator[Callable[[], None]]:
-    """Starts a server that syncs its log in `folder` before each reply, and ends it afterwards.
-
-    Yields a function that adds 1 to a key, and waits for the reply.
-    """
-    address = str(folder / "redis.sock")
+def server(folder: Path) -> otp.ChildSpec:
+    """A server that syncs its log in `folder` before each reply, and has its socket there."""
+    address = str(folder / SOCKET_FILE)
     command = ["redis-server", "--port", "0", "--unixsocket", address, "--dir", str(folder)]
     command += ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
     command += ["--logfile", "/dev/null"]
     # Under a node, the server also ends if this program is killed.
-    server = otp.ChildSpec("redis", command=command, shutdown="brutal_kill")
+    return otp.ChildSpec("redis", command=command, shutdown="brutal_kill")
+
+
+@contextmanager
+def redis_on_disk(folder: Path) -> Iterator[Callable[[], None]]:
+    """Starts a `server`, and ends it afterwards.
+
+    Yields a function that adds 1 to a key, and waits for the reply.
+    """
+    address = str(folder / SOCKET_FILE)
     with (
-        otp.start(otp.Supervisor("peer", children=[server])),
+        otp.start(otp.Supervisor("peer", children=[server(folder)])),
         socket.socket(socket.AF_UNIX) as sock,
     ):
 

@@ -169,6 +169,7 @@ def saved_run(tmp_path, monkeypatch) -> Path:
     copies = [shutil.copy(page, tmp_path / page.parent.name) for page in pages.PAGES]
     monkeypatch.setattr(pages, "PAGES", copies)
     monkeypatch.setattr(pages, "PICTURE", tmp_path / "recovery.svg")
+    monkeypatch.setattr(pages, "SIZES_PICTURE", tmp_path / "sizes.svg")
     systems = comparison.ACTOR_SYSTEMS | comparison.DURABLE_SYSTEMS
     figures = report.spreads_ms({name: [1.5] for name in table.missing_figures({})})
     figures |= {name: dict.fromkeys(systems, 1.5) for name in comparison.LINES}
@@ -177,6 +178,7 @@ def saved_run(tmp_path, monkeypatch) -> Path:
     figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
     figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
     figures["forks"] = dict.fromkeys(forks.LINES, [forks.Sample(1_500, 1_500, 1)] * 2)
+    figures |= {"sizes": [10, 1_000], "recovery_seconds": {"Redis": [1.5, 1.5]}}
     figures["age_restarts"] = Aging("a restart", 10, 0, 0, 0, 1_500, 1_500)
     figures["mailroom_seconds"] = dict.fromkeys(CAPS, 1.5)
     figures |= {"mode": "quick", "processor": "Z80", "busy_percent": 1}
@@ -196,6 +198,7 @@ def test_a_run_renews_every_table_and_names_its_machine() -> None:
     assert "".join(pages.read().values()).count("Z80") == 1 + len(SEPARATE)
     assert {ms for row in pages.recovery_times().values() for ms in row.values()} == {1_500}
     assert "1,500 ms, Ray" in pages.PICTURE.read_text()
+    assert "Redis: 1,500 ms" in pages.SIZES_PICTURE.read_text()
 
 
 @pytest.mark.parametrize(

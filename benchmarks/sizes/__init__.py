@@ -1,0 +1,1 @@
+"""The benchmark of recovery against the amount of data."""
