@@ -32,7 +32,7 @@ PAPER = m.Paper("club/agm", KEYS, 6, bytes(16), "Meeting")
 MARKER = b'{"format":"ballot-vote-export/1"}'
 
 
-def question(key, paper=PAPER, key_of="CLUB", signers="", **edits):
+def question(key, paper=PAPER, key_of="CLUB", signers="", status="certified", **edits):
     """Returns an export in which three of eight members say yes and two no.
 
     It is that of a single server, unless there are `signers`. "CA" signs with its own key, "CA!"
@@ -47,7 +47,7 @@ def question(key, paper=PAPER, key_of="CLUB", signers="", **edits):
 
     own = Count("CLUB", "CLUB-A-1", 9, "aa", hash_of(result), AT)
     basis = basis_of(contest, ballots, inputs)
-    made = SignedCount(key, "certified", own, basis, Restores("CLUB", ()))
+    made = SignedCount(key, status, own, basis, Restores("CLUB", ()))
     made = Signer("CLUB", signer(key_of)).sign(made)
     counts = {"CLUB": msgspec.structs.replace(made, restores=msgspec.UNSET)}
     signed = SignedCounts(result, counts, alone=True, restores=made.restores)
@@ -56,7 +56,7 @@ def question(key, paper=PAPER, key_of="CLUB", signers="", **edits):
         for each in signers.split():
             name = each[:2]
             own = Count(name, f"{name}-A-1", 9, "aa", hash_of(result), AT)
-            made = SignedCount(key, "certified", own, msgspec.UNSET if "-" in each else basis)
+            made = SignedCount(key, status, own, msgspec.UNSET if "-" in each else basis)
             counts[name] = Signer(name, signer(each.rstrip("-"))).sign(made)
         signed = SignedCounts(result, counts)
 
@@ -113,6 +113,13 @@ def test_a_whole_vote_is_shown_in_its_signed_order(both, tmp_path, capsys):
 
     assert command_line.main(["count", str(tmp_path / "vote.zip")]) == 2
     assert "is a whole vote; unpack it" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("status", "warning"), [("certified", ""), ("closed", " (not final)")])
+def test_a_whole_vote_ends_with_each_outcome(both, status, warning):
+    ours = both(vote(*(question(key, status=status) for key in KEYS)))[1].splitlines()
+    headline = ours[ours.index("Votes: Yes 3, No 2") - 1]
+    assert ours[-3:] == [f"{number}. Dues{warning}: {headline}" for number in (1, 2, 3)]
 
 
 def test_an_election_without_a_paper_is_a_whole_vote(both):
