@@ -25,7 +25,7 @@ from ballot.election.counting.result import Votes
 from ballot.election.phrases import PLACEHOLDER, Phrase
 from ballot.election.phrases import later as later  # noqa: PLC0414 - it belongs to `say`
 from ballot.i18n.catalog import LanguageFile, load_language
-from ballot.i18n.local_time import moment
+from ballot.i18n.local_time import moment, zone_label
 from ballot.i18n.rounding import rounded
 
 if TYPE_CHECKING:
@@ -100,7 +100,7 @@ class Language:
     def when(self, at: int, zone: str) -> str:
         """Returns a time in ms since 1970, as "Sunday, 31 January 2027, 18:00 (Europe/Berlin)"."""
         local, zone = moment(at, zone)
-        return f"{self.day(at, zone)}{self.comma}{local:%H:%M} ({zone or 'UTC'})"
+        return f"{self.day(at, zone)}{self.comma}{local:%H:%M} ({zone_label(zone) or 'UTC'})"
 
     def day(self, at: int, zone: str) -> str:
         """Returns only "Sunday, 31 January 2027"."""

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from ballot.election.phrases import Phrase, later
 
 MINUTE = "%Y-%m-%d %H:%M"
+ANYWHERE_ON_EARTH = "AoE"
+OFFSET_HOURS = range(-12, 15)
+"""The offsets from UTC that have an IANA name. Its sign is reversed: UTC-12 is Etc/GMT+12."""
+
+_OFFSET = re.compile(r"(?:UTC|GMT)(?P<hours>[+-][0-9]{1,2}?)(?:[:.]?(?P<minutes>[0-9]{2}))?")
+_OFFSET_NAME = re.compile(r"(?:posix/|right/)?Etc/GMT([+-][1-9][0-9]?)")
 
 
 class BadTime(ValueError):
@@ -21,6 +28,36 @@ def zone_of(name: str) -> ZoneInfo:
     except (ValueError, OSError, KeyError):  # ZoneInfoNotFoundError is a KeyError
         problem = later("unknown time zone {name}; expected one like Europe/Berlin")
         raise BadTime(Phrase(problem, name=repr(name[:80]))) from None
+
+
+def zone_name(typed: str) -> str:
+    """Returns the IANA name for such a name, AoE, or an offset such as UTC-12. Raises BadTime.
+
+    Do not use it for the variable TZ, in which UTC-12 is twelve hours ahead of UTC.
+    """
+    try:
+        return zone_of(typed).key
+    except BadTime:
+        text = "".join(typed.upper().split()).replace("\N{MINUS SIGN}", "-")
+        offset = _OFFSET.fullmatch("UTC-12" if text == ANYWHERE_ON_EARTH.upper() else text)
+        if offset is None:
+            raise
+    hours = int(offset["hours"])
+    if hours not in OFFSET_HOURS or int(offset["minutes"] or 0):
+        problem = later(
+            "the offset {name} is not a whole number of hours from UTC-12 to UTC+14; enter the "
+            "time zone of a city instead, such as Asia/Kolkata"
+        )
+        raise BadTime(Phrase(problem, name=repr(typed[:80])))
+    return zone_of(f"Etc/GMT{-hours:+}" if hours else "Etc/GMT").key
+
+
+def zone_label(name: str) -> str:
+    """Returns an IANA name for display. Etc/GMT+12 becomes its true offset, UTC-12:00."""
+    offset = _OFFSET_NAME.fullmatch(name)
+    if offset and (hours := -int(offset[1])) in OFFSET_HOURS:
+        return f"UTC{hours:+03}:00"
+    return name
 
 
 def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
@@ -66,7 +103,7 @@ def _other_times(local: datetime, before: int, after: int, zone: ZoneInfo) -> st
 
 def time_text(ms: int, time_zone: str) -> str:
     """Returns a time as people write it, with its zone."""
-    return f"{local_text(ms, time_zone)} ({time_zone or 'UTC'})"
+    return f"{local_text(ms, time_zone)} ({zone_label(time_zone) or 'UTC'})"
 
 
 def local_text(ms: int, time_zone: str) -> str:

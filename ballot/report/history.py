@@ -9,7 +9,7 @@ import msgspec
 from ballot.election.history import RECOVERED, RESTORED, Change
 from ballot.election.officers import CLUSTER, SCHEDULE
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.local_time import local_text, time_text
+from ballot.i18n.local_time import local_text, time_text, zone_label
 from ballot.i18n.numbers import listing
 from ballot.installation import current_installation
 from ballot.report.action_words import WORDS_OF_KIND
@@ -89,7 +89,7 @@ def history_line(kind: str, at: int, text: str, time_zone: str) -> Line:
     return Line(
         local_text(at, time_zone),
         text,
-        time_zone or "UTC",
+        zone_label(time_zone) or "UTC",
         is_warning=is_loss,
         invalidates_ballot=kind == "ballot_invalidated",
     )

@@ -23,7 +23,7 @@ from ballot.files.lists.people import People
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
 from ballot.i18n.language import later, say
-from ballot.i18n.local_time import BadTime, time_ms, zone_of
+from ballot.i18n.local_time import BadTime, time_ms, zone_name
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
 from ballot.requests import key_problem, question_key
@@ -216,8 +216,8 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     closes: str | None = None
     """When voting closes automatically. Otherwise, use `ballot close`."""
     time_zone: str | None = None
-    """The time zone of `opens` and `closes`, such as `Europe/Berlin`. The default is the time zone
-    of the machine on which you run `ballot create`."""
+    """The time zone of `opens` and `closes`, such as `Europe/Berlin`, `UTC-5` (whole hours only)
+    or `AoE`. The default is the time zone of the machine on which you run `ballot create`."""
 
     def definitions(self, *, can_warn: bool = True) -> dict[str, m.Definition]:
         """Returns the definition of each question by its key, without its `paper`.
@@ -229,7 +229,7 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         if not 1 <= len(self.questions) <= QUESTIONS_MAX:
             raise BadFile(f"{len(self.questions)} questions; expected 1 to {QUESTIONS_MAX}")
 
-        zone = zone_of(self.time_zone or machine_zone()).key
+        zone = zone_name(self.time_zone or machine_zone())
         several = len(self.questions) > 1
         found = {}
         for number, question in enumerate(self.questions, start=1):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Container, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
@@ -29,7 +30,7 @@ from ballot.election.validation import (
 )
 from ballot.election.vote import Vote
 from ballot.i18n.language import later, say, say_count, translated
-from ballot.i18n.local_time import BadTime, time_ms
+from ballot.i18n.local_time import BadTime, time_ms, zone_name
 from ballot.i18n.machine_zone import machine_zone
 from ballot.i18n.numbers import listing, whole_number
 from ballot.office.draft.election_file import (
@@ -181,10 +182,12 @@ def draft_of(form: Mapping[str, str]) -> DraftForm:
             quorum=sent_formula(form, "quorum", n, is_motion=is_motion),
         )
 
-    fields = DraftForm.__struct_fields__[:-1]
+    fields = {name: given(name) for name in DraftForm.__struct_fields__[:-1]}
+    with suppress(BadTime):  # a draft keeps a wrong zone, and `definitions` reports it
+        fields["time_zone"] = zone_name(fields["time_zone"])
     numbers = sorted(int(found[1]) for name in form if (found := _METHOD_FIELD.fullmatch(name)))
     questions = tuple(map(question, numbers))
-    return DraftForm(**{name: given(name) for name in fields}, questions=questions)
+    return DraftForm(**fields, questions=questions)
 
 
 def check_size(form: DraftForm) -> None:
@@ -269,7 +272,8 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         raise BadDraft(say(text, text=form.proxies[:20]))
 
     try:
-        times = [time_ms(t, time_zone, only_once=True) for t in (form.opens, form.closes) if t]
+        zone = zone_name(time_zone)
+        times = [time_ms(t, zone, only_once=True) for t in (form.opens, form.closes) if t]
         if len(times) > 1 and times[0] >= times[1]:
             raise BadDraft(say("Voting would close before it opens."))
         found = file.definitions(can_warn=False)

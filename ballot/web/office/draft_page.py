@@ -15,6 +15,7 @@ from ballot.election.projections import Figures
 from ballot.election.validation import ABOUT_CHARS_MAX, ONE_SEAT, WORDING_CHARS_MAX
 from ballot.election.vote import Vote
 from ballot.i18n.language import language, languages, say, use
+from ballot.i18n.local_time import ANYWHERE_ON_EARTH, zone_label
 from ballot.i18n.machine_zone import machine_zone
 from ballot.i18n.numbers import whole_number
 from ballot.office.database import OfficeError
@@ -68,7 +69,7 @@ class SentDraft(msgspec.Struct, frozen=True):
 @cache
 def _zones() -> list[str]:
     """The time zones that this site knows, such as Europe/Berlin."""
-    return sorted(available_timezones())
+    return sorted({*available_timezones(), ANYWHERE_ON_EARTH}, key=zone_label)
 
 
 def _majorities() -> dict[str, str]:
@@ -110,7 +111,8 @@ def _page(visit: Visit, draft: DraftForm, problem: str = "", unfolded: str = "")
         motions=motion_buttons(draft),
         no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
         zones=_zones(),
-        site_zone=machine_zone(),
+        zone_label=zone_label,
+        site_zone=zone_label(machine_zone()),
         site_language=office.language,
         one_computer=say(texts.ONE_COMPUTER) if office.has_all_keys else "",
         problem=problem,

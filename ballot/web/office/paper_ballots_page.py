@@ -18,6 +18,7 @@ from ballot.election.paper_totals import allows_totals
 from ballot.election.small_box import HANDED_OUT_MAX, leaves_time
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
+from ballot.i18n.local_time import zone_label
 from ballot.i18n.numbers import listing, when, whole_number
 from ballot.office.actions import VoteState, mark
 from ballot.office.clock import now_ms
@@ -237,6 +238,7 @@ async def _page(
         is_small=out < SECRET_BALLOTS_MIN,
         needs_time=not leaves_time(view.closes, now_ms()),
         closes=when(view.closes, vote.whole.time_zone),
+        zone=zone_label(vote.whole.time_zone),
         voting_again=yet_to_vote_again(view, members),
         typed=typed or {},
         handed=handed,

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from ballot.i18n.local_time import BadTime, time_ms, time_of_day
+from ballot.i18n.local_time import BadTime, time_ms, time_of_day, time_text, zone_label, zone_name
+from ballot.i18n.machine_zone import machine_zone
+from ballot.i18n.numbers import when
+from ballot.report.history import history_line
 from tests.support.errors import raises
 
 
@@ -55,3 +58,37 @@ def test_an_hour_that_comes_twice(text: str, zone: str, before: str, after: str)
 def test_other_hours_come_once() -> None:
     for text in ("2027-10-31 01:59", "2027-10-31 03:00", "2027-03-28 01:59", "2027-03-28 03:00"):
         assert time_ms(text, "Europe/Berlin", only_once=True) == time_ms(text, "Europe/Berlin")
+
+
+@pytest.mark.parametrize(
+    ("name", "spellings"),
+    [
+        ("Etc/GMT+12", ["AoE", "aoe", "UTC-12", "GMT-12", "utc \N{MINUS SIGN}12:00"]),
+        ("Etc/GMT-5", ["UTC+5", "UTC+05", "UTC+0500"]),
+        ("Etc/GMT", ["UTC+0", "UTC-00:00"]),
+        ("GMT+0", []),
+        ("Europe/Berlin", []),
+    ],
+)
+def test_offsets_get_their_iana_names(name: str, spellings: list[str]) -> None:
+    assert {zone_name(each) for each in (name, zone_label(name), *spellings)} == {name}
+
+
+@pytest.mark.parametrize("typed", ["UTC+5:30", "UTC+530", "UTC-13", "UTC+15"])
+def test_an_offset_without_a_name_is_refused(typed: str) -> None:
+    with pytest.raises(BadTime, match="Asia/Kolkata"):
+        zone_name(typed)
+
+
+def test_times_show_the_true_offset() -> None:
+    at = time_ms("2027-01-31 12:00", "UTC")
+    assert time_text(at, "Etc/GMT+12") == "2027-01-31 00:00 (UTC-12:00)"
+    assert when(at, "Etc/GMT-5").endswith("17:00 (UTC+05:00)")
+    assert history_line("opened", at, "", "Etc/GMT-14").zone == "UTC+14:00"
+
+
+def test_the_variable_tz_is_not_read_as_a_true_offset(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TZ", "")
+    usual = machine_zone()
+    monkeypatch.setenv("TZ", "UTC-12")
+    assert machine_zone() == usual

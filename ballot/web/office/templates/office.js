@@ -34,7 +34,7 @@ signIn();
 const zone = document.getElementById("time_zone");
 if (zone && !zone.value && zone.list) {
   const here = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  if ([...zone.list.options].some(option => option.value === here)) zone.value = here;
+  zone.value = [...zone.list.options].find(option => (option.dataset.name ?? option.value) === here)?.value ?? "";
 }
 // A browser cannot point at a wrong field that is folded away.
 document.addEventListener("invalid", event => event.target.closest("details")?.setAttribute("open", ""), true);
