@@ -95,14 +95,15 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     blank: Literal["reported"] = "reported"
     """Blank ballots are reported separately in the result."""
     quota: Literal["droop-int"] | UnsetType = UNSET
-    """STV: the quota is votes / (seats + 1), rounded down, plus 1. This applies even if the rule is
-    not set."""
+    """STV, except Meek: the quota is votes / (seats + 1), rounded down, plus 1. This applies even
+    if the rule is not set."""
     arithmetic: Arithmetic | UnsetType = UNSET
     """STV: whether the value of a ballot is truncated to four or five decimal places. The default
-    is five for `stv-scottish-wigm`, and four for the other methods."""
-    transfer: Literal["weighted-inclusive-gregory"] | UnsetType = UNSET
+    is five for `stv-scottish-wigm`, and four for Minneapolis and Portland."""
+    transfer: Literal["weighted-inclusive-gregory", "meek"] | UnsetType = UNSET
     """STV: all ballots of an elected candidate are transferred, each at a fraction of its value.
-    This applies even if the rule is not set."""
+    This applies even if the rule is not set. `stv-meek` needs `meek`, so that older versions refuse
+    the vote. Election files and the officers' form set it for you."""
     one_transfer_per_stage: bool | UnsetType = UNSET
     """STV: transfer only the largest surplus between two rounds. By default, only
     `stv-scottish-wigm` does this."""
@@ -152,6 +153,12 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     quorum or majority has settled the motion. The officers' form sets this rule, and a program that
     creates such a vote must set it too. Without it, the signed result of a tie can be wrong, and
     pages show a correction. It has no effect on other votes."""
+    min_turnout: str | UnsetType = UNSET
+    """All methods except motions: the turnout without which nobody is elected, such as `10% of all
+    members` or `20 members`. A fraction needs a list of voters."""
+    bloc: bool | UnsetType = UNSET
+    """STAR: must be true for several seats, so that older versions refuse the vote. Election files
+    and the officers' form set it for you."""
 
 
 class Contest(msgspec.Struct, frozen=True):

@@ -25,6 +25,8 @@ WORDING_CHARS_MAX = 20_000
 LONG_ABOUT_CHARS_MAX = 2 * WORDING_CHARS_MAX + 3
 """With `long_about`. The first question also holds the introduction, and three line breaks."""
 
+MEEK: Final = "stv-meek"
+
 KIND_OF_METHOD: dict[str, m.BallotKind] = {
     "plurality": "v",
     "approval": "a",
@@ -32,6 +34,7 @@ KIND_OF_METHOD: dict[str, m.BallotKind] = {
     "stv-scottish-wigm": "r",
     "stv-minneapolis": "r",
     "stv-portland": "r",
+    MEEK: "r",
     "schulze": "r",
     "star": "s",
     "motion": "v",
@@ -46,6 +49,7 @@ PRESCRIBED_RULES: dict[str, dict[str, Any]] = {
         "first_preference_required": True,
     },
     "stv-minneapolis": {"one_elected_per_stage": True},
+    MEEK: {"tie": "most-recent-difference-then-lot", "transfer": "meek"},
     "star": {"finalist_ties": "match-ups"},
 }
 """Rules of new elections that differ from the defaults of `Rules`.
@@ -75,8 +79,17 @@ PUBLIC_KEY_BYTES = 32
 OFFICERS_DECIDE_TIES = ("plurality", "approval", "motion")
 """Methods for which the rule `tie` can be `officers`."""
 CASTING_VOTE: Final = "after-majorities"
-ONE_SEAT = ("irv", "star", "motion")
+ONE_SEAT = ("irv", "motion")
 """Methods that always fill one seat."""
+NOT_FOR_MEEK = (
+    "eliminate",
+    "undeclared_write_ins_eliminated_first",
+    "quota",
+    "arithmetic",
+    "one_transfer_per_stage",
+    "one_elected_per_stage",
+)
+"""Rules of the other kinds of STV. Meek's method cannot follow them."""
 
 NOT_TALLIED = ("blank", "overvote", "informal")
 BLANK = m.Choice("x", (("blank",),))
@@ -97,7 +110,7 @@ Problem = tuple[m.RefusalReason, str]
 """Why the rules refuse something: for programs, and for people."""
 
 
-def new_rules(method: str, given: Mapping[str, Any]) -> dict[str, Any]:
+def new_rules(method: str, given: Mapping[str, Any], seats: int = 1) -> dict[str, Any]:
     """Returns the rules of a new election: the given ones, else those that the method prescribes.
 
     An election that exists keeps the rules of its definition. They are complete: what is not set
@@ -106,7 +119,28 @@ def new_rules(method: str, given: Mapping[str, Any]) -> dict[str, Any]:
     rules = {**PRESCRIBED_RULES.get(method, {}), **given}
     if needs_casting_vote(method, rules):
         rules.setdefault("casting_vote", CASTING_VOTE)
+    if method == "star" and seats != 1:
+        rules.setdefault("bloc", True)
     return rules
+
+
+def has_statute_rules(contest: m.Contest) -> bool:
+    """Returns whether a contest uses Meek, Bloc STAR or `min_turnout`, which 0.7.0 cannot count."""
+    rules = contest.rules
+    is_bloc = contest.method == "star" and contest.seats > 1
+    return contest.method == MEEK or is_bloc or rules.min_turnout is not UNSET
+
+
+def marker_problem(contest: m.Contest) -> str | None:
+    """Checks that a contest for the log has the rule that makes older versions refuse it.
+
+    They replay a log without checking its method or seats, but cannot decode an unknown rule.
+    """
+    if contest.method == MEEK and not contest.rules.transfer:
+        return f'{MEEK} needs the rule transfer="meek"'
+    if contest.method == "star" and contest.seats > 1 and not contest.rules.bloc:
+        return f"star fills one seat, not {contest.seats}, unless the rule bloc is true"
+    return None
 
 
 def needs_casting_vote(method: str, rules: Mapping[str, Any]) -> bool:
@@ -142,6 +176,8 @@ def definition_problem(definition: m.Definition) -> str | None:
         or _candidates_problem(contest)
         or _limits_problem(contest)
         or _rules_problem(contest)
+        or _meek_problem(contest)
+        or _turnout_problem(contest)
         or _codes_problem(definition)
         or _secrecy_problem(definition)
         or rule_against(definition)
@@ -244,6 +280,8 @@ def _rules_problem(contest: m.Contest) -> str | None:
         return "unranked rule 'not-compared' is only for files of ballots; use tied-last"
     if method in ONE_SEAT and contest.seats != 1:
         return f"{method} fills one seat, not {contest.seats}"
+    if rules.bloc is not UNSET and (method != "star" or contest.seats == 1):
+        return "the rule bloc is only for star with several seats; remove it"
     if method.startswith("stv") and rules.stop != "majority-of-continuing":
         return (
             f"stop rule {rules.stop!r} cannot be used with {method}, which ends when all seats are "
@@ -254,6 +292,31 @@ def _rules_problem(contest: m.Contest) -> str | None:
     if method == "motion" and len(motion_answers(contest)) < len(contest.candidates):
         return "the candidates of a motion are yes, no and, optionally, abstain"
     return _numbers_problem(contest)
+
+
+def _meek_problem(contest: m.Contest) -> str | None:
+    rules, method = contest.rules, contest.method
+    if rules.transfer and (rules.transfer == "meek") != (method == MEEK):
+        return f"transfer rule {rules.transfer!r} cannot be used with {method}; remove it"
+    if method == MEEK:
+        for name in NOT_FOR_MEEK:
+            if getattr(rules, name) != getattr(m.Rules(), name):
+                return f"the rule {name} cannot be used with {MEEK}; remove it"
+    return None
+
+
+def _turnout_problem(contest: m.Contest) -> str | None:
+    rule = contest.rules.min_turnout
+    if rule is UNSET:
+        return None
+    if contest.method == "motion":
+        return "min_turnout is not for motions; use quorums"
+    if majorities.problem((), (rule,)):
+        return (
+            f"min_turnout {rule[:NAME_CHARS_MAX]!r} is not a possible turnout such as "
+            '"10% of all members" or "20 members"'
+        )
+    return None
 
 
 def _numbers_problem(contest: m.Contest) -> str | None:

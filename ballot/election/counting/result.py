@@ -100,9 +100,13 @@ class Round(msgspec.Struct, frozen=True):
     elected: tuple[str, ...] = ()
     """Elected in this round, not before."""
     transfers: tuple[Transfer, ...] = ()
+    quota: Decimal | msgspec.UnsetType = msgspec.UNSET
+    """The votes that elect a candidate in this round (Meek)."""
+    keep: dict[str, Decimal] | msgspec.UnsetType = msgspec.UNSET
+    """The part of each vote that the winners of earlier rounds keep (Meek)."""
 
     def __post_init__(self) -> None:
-        _check((self.exhausted, *self.tally.values()))
+        _check((self.exhausted, *self.tally.values(), self.quota or 0, *(self.keep or {}).values()))
 
 
 class Members(msgspec.Struct, frozen=True):
@@ -137,7 +141,7 @@ class Result(msgspec.Struct, frozen=True):
     rounds: tuple[Round, ...] = ()
     ties: tuple[Tie, ...] = ()
     quota: Number | None = None
-    """The votes that elect a candidate (STV)."""
+    """The votes that elect a candidate (STV). With Meek's method, each round has its own."""
     pairwise: dict[str, dict[str, Number]] | None = None
     """How many ballots prefer the first candidate to the second one (Schulze)."""
     order: tuple[str, ...] = ()
@@ -150,6 +154,9 @@ class Result(msgspec.Struct, frozen=True):
     """Seats that stay open because of a tie, if the rules leave it to officers."""
     members: Members | msgspec.UnsetType = msgspec.UNSET
     """By share only. All other figures are votes then, in parts of `VOTE`."""
+    quorum_check: Literal["reached", "missed", "unknown"] | msgspec.UnsetType = msgspec.UNSET
+    """Only with the rule `min_turnout`. Nobody is elected unless it is "reached". "unknown": the
+    rule needs the number of people who may vote."""
 
 
 def empty_result(definition: Definition, categories: Mapping[str, int]) -> Result:

@@ -1,7 +1,8 @@
 """STAR voting: score, then automatic runoff.
 
 Each ballot gives each candidate a score. The two candidates with the highest totals are the
-finalists. The finalist with the higher score on more ballots wins.
+finalists. The finalist with the higher score on more ballots wins. For several seats, the count is
+repeated without each winner (Bloc STAR).
 
 Ties are decided by the Official Tiebreaker Protocol (https://www.starvoting.org/ties), if the rule
 `finalist_ties` is set. Without it, the sum of all preferences decides if three or more candidates
@@ -43,7 +44,7 @@ Criterion: TypeAlias = tuple[TieRuleUsed, Callable[[Sequence[str]], Mapping[str,
 
 
 def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSeed) -> Result:
-    """Counts by STAR voting. The first round has total scores, the second one ballots."""
+    """Counts by STAR voting. Each seat has a round of total scores, and then one of ballots."""
     categories: Counter[str] = Counter()
     scored: list[tuple[Scores, int]] = []
     best = definition.contest.rules.max_score or SCORE_MAX
@@ -58,20 +59,25 @@ def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSee
     candidates = [candidate.id for candidate in definition.contest.candidates]
     count = _StarCount(scored, best, lot_seed)
     totals = count.totals(candidates)
-    first = Round(1, {**totals}, result.blank)
     if not any(totals.values()):
-        return msgspec.structs.replace(result, rounds=(first,))
+        return msgspec.structs.replace(result, rounds=(Round(1, {**totals}, result.blank),))
     by_match_ups = definition.contest.rules.finalist_ties == "match-ups"
-    finalists = count.finalists(candidates, by_match_ups=by_match_ups)
-    out = sorted((c for c in candidates if c not in finalists), key=lambda c: totals[c])
-    preferred = count.preferences(finalists)
-    winner = count.winner(finalists)
-    same = result.ballots - result.informal - result.overvoted - sum(preferred.values())
-    rounds = (
-        msgspec.structs.replace(first, eliminated=tuple(out)),
-        Round(2, {**preferred}, same, elected=(winner,)),
+    winners: list[str] = []
+    rounds: list[Round] = []
+    while len(winners) < definition.contest.seats and any(totals.values()):
+        count.round = len(rounds) + 1
+        finalists = count.finalists(list(totals), by_match_ups=by_match_ups)
+        out = sorted((c for c in totals if c not in finalists), key=lambda c: totals[c])
+        preferred = count.preferences(finalists)
+        winner = count.winner(finalists)
+        same = result.votes + result.blank - sum(preferred.values())
+        rounds.append(Round(count.round, {**totals}, result.blank, eliminated=tuple(out)))
+        rounds.append(Round(count.round + 1, {**preferred}, same, elected=(winner,)))
+        winners.append(winner)
+        del totals[winner]
+    return msgspec.structs.replace(
+        result, winners=tuple(winners), rounds=tuple(rounds), ties=tuple(count.ties)
     )
-    return msgspec.structs.replace(result, winners=(winner,), rounds=rounds, ties=tuple(count.ties))
 
 
 class _StarCount:
@@ -80,6 +86,8 @@ class _StarCount:
     def __init__(self, ballots: list[tuple[Scores, int]], best: int, seed: LotSeed) -> None:
         self._ballots, self._best, self._seed = ballots, best, seed
         self.ties: list[Tie] = []
+        self.round = 1
+        """The number of the present seat's first round."""
 
     def totals(self, candidates: Sequence[str]) -> dict[str, int]:
         """Returns the sum of all scores of each candidate."""
@@ -116,7 +124,7 @@ class _StarCount:
             ("head-to-head", self.preferences),
             ("best-scores", self._best_scores),
         ]
-        chosen = self._choose(candidates, FINALISTS, 1, "eliminated", rules)
+        chosen = self._choose(candidates, FINALISTS, self.round, "eliminated", rules)
         return [c for c in candidates if c in chosen]
 
     def _advance(self, tied: list[str], places: int) -> list[str]:
@@ -131,9 +139,9 @@ class _StarCount:
             if len(better) == places:
                 worse, rest = [c for c in tied if c not in better], []
             if worse:
-                self.ties.append(Tie(1, tuple(tied), "eliminated", tuple(worse), by))
+                self.ties.append(Tie(self.round, tuple(tied), "eliminated", tuple(worse), by))
             if better and rest:
-                self.ties.append(Tie(1, tuple(tied), "advanced", tuple(better), by))
+                self.ties.append(Tie(self.round, tuple(tied), "advanced", tuple(better), by))
             chosen += better
             places -= len(better)
             tied = rest
@@ -154,7 +162,7 @@ class _StarCount:
             first_without = order[places]
             better = [c for c in tied if best[c] > first_without]
             return "best-scores", better, [c for c in tied if best[c] == order[-1] < first_without]
-        return "lot", draw_lots(self._seed, "1 eliminated", tied)[:1], []
+        return "lot", draw_lots(self._seed, f"{self.round} eliminated", tied)[:1], []
 
     def _lost_match_ups(self, tied: Sequence[str]) -> dict[str, int]:
         """Returns how many of the others each candidate loses against, if two are compared."""
@@ -175,7 +183,7 @@ class _StarCount:
             ("score", self.totals),
             ("best-scores", self._best_scores),
         ]
-        return self._choose(finalists, 1, 2, "elected", rules)[0]
+        return self._choose(finalists, 1, self.round + 1, "elected", rules)[0]
 
     def _choose(
         self,

@@ -22,6 +22,7 @@ from ballot.election import messages as m
 from ballot.election.candidates import present, sentences, without
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.irv import irv
+from ballot.election.counting.meek import meek
 from ballot.election.counting.motion import with_verdict
 from ballot.election.counting.result import (
     Members,
@@ -35,6 +36,7 @@ from ballot.election.counting.schulze import schulze
 from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import DrawHook, HookedSeed, LotSeed, draw_lots, with_decision
+from ballot.election.counting.turnout import with_turnout
 from ballot.election.phrases import Phrase, later
 from ballot.election.quorum import with_known_quorum
 
@@ -161,9 +163,11 @@ def _count(
         result = with_notes(result, Phrase(given if lot else hashed, text=repr(text())))
     if members is not None:
         result = msgspec.structs.replace(result, members=_members(definition, members))
+    all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
     if result.method == "motion":
-        all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
         result = with_verdict(definition.contest, result, inputs.eligible, all_votes)
+    elif min_turnout := definition.contest.rules.min_turnout:
+        result = with_turnout(result, min_turnout, inputs.eligible, all_votes)
     if known_quorum is definition:
         return result
     own_hash = m.definition_hash(definition).hex()
@@ -268,6 +272,7 @@ METHODS: dict[str, Method] = {
     "stv-scottish-wigm": stv,
     "stv-minneapolis": stv,
     "stv-portland": stv,
+    "stv-meek": meek,
     "schulze": schulze,
     "star": star,
     "motion": _answers,
