@@ -14,6 +14,7 @@ from litestar.exceptions import HTTPException
 from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
+from ballot.report.bars import Bars
 from ballot.report.names import with_usual_answers
 from ballot.report.opening_status import lost_key_notice
 from ballot.report.reason import headline_with_reason
@@ -33,6 +34,7 @@ from ballot.web.results.count_job import (
     PublicAnswer,
     ResultPages,
     count_log,
+    public_bars,
     translated_pages,
 )
 from ballot.web.secret.key_file import KeyFileError
@@ -97,6 +99,14 @@ class _Won(msgspec.Struct, frozen=True):
     eligible: int | None = None
     language: str = ""
     is_restored: bool = False
+
+
+class Overview(msgspec.Struct, frozen=True):
+    """The numbers of a result on the page of its whole vote. `eligible` people could vote."""
+
+    ballots: int
+    eligible: int | None
+    bars: Bars | None
 
 
 class Counts:
@@ -183,6 +193,21 @@ class Counts:
             return headline(shown, winners, words, is_tied=won.is_tied)
         result = msgspec.json.decode(won.answer, type=PublicAnswer).result
         return headline_with_reason(shown, result, words, won.eligible)
+
+    async def overview(self, known: KnownElection) -> Overview | None:
+        """Returns the numbers that go with `headline`, or None without one. Raises CountError.
+
+        A small result is stored with its winners. A large one uses the cache of its own page.
+        """
+        if self.winners(known) is None:
+            return None
+        won = self._won[known.key]
+        if won.answer:
+            result = msgspec.json.decode(won.answer, type=PublicAnswer).result
+            chart = public_bars(with_usual_answers(known.present), result)
+            return Overview(result.ballots, won.eligible, chart)
+        pages = await self.pages(known, await self.result(known))
+        return Overview(pages.ballots, won.eligible, pages.bars)
 
     def warning(self, known: KnownElection) -> str:
         """Returns the warning beside the headline of a restored result, or an empty text.
