@@ -76,7 +76,7 @@ def _quorums(
     heads = MotionVotes(0, 0, len(voted), len(eligible))
     shares = MotionVotes(0, 0, _votes_of(voted), _votes_of(eligible))
     counted, unit = (shares, VOTE) if definition.by_share else (heads, 1)
-    for rule in rules.quorums or ():
+    for rule in [rules.min_turnout] if rules.min_turnout else rules.quorums or ():
         text = say("Quorum: {quorum}.", quorum=quorum_text(rule))
         yield text, reaches_quorum(rule, counted, heads, unit)
 

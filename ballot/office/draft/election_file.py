@@ -139,7 +139,7 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Counting rules that differ from the defaults of the method."""
 
     def contest(self) -> m.Contest:
-        """Returns the contest, with the rule on overvotes that fits the method."""
+        """Returns the contest, with the rules `overvote` and `bloc` that fit the method."""
         candidates = tuple(
             m.Candidate(id, each)
             if isinstance(each, str)
@@ -153,6 +153,8 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             ranked = KIND_OF_METHOD.get(self.method) == "r"
             overvote: m.Overvote = "skip" if ranked else "not-counted"
             rules = msgspec.structs.replace(rules, overvote=overvote)
+        if self.method == "star" and self.seats > 1:
+            rules = msgspec.structs.replace(rules, bloc=True)
         limit = "max_ranks" if KIND_OF_METHOD.get(self.method) == "r" else "max_choices"
         given: Any = {"seats": self.seats, limit: self.choices}
         return m.Contest("question", self.method, candidates, rules, **given)

@@ -43,7 +43,14 @@ from ballot.office.draft.election_file import (
     TooLarge,
 )
 from ballot.office.draft.reminders import hours_of
-from ballot.office.draft.rule_menus import clauses, is_half, quorum_condition, sent_formula, tidy
+from ballot.office.draft.rule_menus import (
+    CONDITIONS_MAX,
+    clauses,
+    is_half,
+    quorum_condition,
+    sent_formula,
+    tidy,
+)
 from ballot.report.names import ANSWERS, NOBODY, own_answers, visible
 from ballot.report.sentences import NAMES_MAX, answer
 
@@ -53,6 +60,7 @@ METHODS = {
     "approval": later("As many choices as you like"),
     "irv": later("Ranking, for one seat"),
     "stv-scottish-wigm": later("Ranking, for several seats"),
+    "stv-meek": later("Ranking, by Meek's method"),
     "schulze": later("Ranking, compared in pairs"),
     "star": later("Scores from 0 to 5"),
 }
@@ -107,6 +115,10 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
 
     A statement stays when its name leaves the list: the officer may only have corrected the name.
     """
+    bloc: str = ""
+    """Whether `seats` applies to STAR. Earlier forms hid that field, but sent what was in it."""
+    turnout: str = ""
+    """Whether `quorum` is the `min_turnout` of an election. In earlier forms, it is a leftover."""
 
     @property
     def names(self) -> list[str]:
@@ -127,9 +139,19 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
         return {name: text for name, text in self.statements if _same_name(name) not in listed}
 
     @property
+    def uses_seats(self) -> bool:
+        """Whether `seats` applies. The form hides it for methods that always fill one."""
+        return bool(self.bloc) if self.method == "star" else self.method not in ONE_SEAT
+
+    @property
+    def min_turnout(self) -> str:
+        """The quorum of an election, as the officer has entered it."""
+        return self.quorum if self.turnout and self.method != "motion" else ""
+
+    @property
     def has_one_seat(self) -> bool:
-        """Whether only one can win. The form hides `seats` for methods that always fill one."""
-        return self.method in ONE_SEAT or self.seats in ("", "1")
+        """Whether only one can win."""
+        return not self.uses_seats or self.seats in ("", "1")
 
 
 class DraftForm(msgspec.Struct, frozen=True, kw_only=True):
@@ -176,10 +198,15 @@ def draft_of(form: Mapping[str, str]) -> DraftForm:
             statements=tuple(statements.get(n, {}).items()),
         )
         is_motion = sent.method == "motion"
+        rows = CONDITIONS_MAX if is_motion else 0
+        has_turnout = bool(sent.turnout) and not is_motion
+        quorum = sent_formula(form, "quorum", n, visible_rows=1 if has_turnout else rows)
         return replace(
             sent,
-            majority=sent_formula(form, "majority", n, is_motion=is_motion),
-            quorum=sent_formula(form, "quorum", n, is_motion=is_motion),
+            majority=sent_formula(form, "majority", n, visible_rows=rows),
+            quorum=quorum,
+            bloc="1" if sent.method == "star" and not sent.has_one_seat else "",
+            turnout="1" if has_turnout and quorum else "",
         )
 
     fields = {name: given(name) for name in DraftForm.__struct_fields__[:-1]}
@@ -326,7 +353,7 @@ def motion_buttons(form: DraftForm) -> dict[int, str]:
     buttons = {}
     for number, question in enumerate(form.questions, start=1):
         names = [_name_and_link(line)[0] for line in _lines(question.candidates)]
-        has_seats = question.method not in ONE_SEAT and question.seats.isdecimal()
+        has_seats = question.uses_seats and question.seats.isdecimal()
         seats = int(question.seats[:4]) if has_seats else 1
         too_many = len(form.questions) + len(names) - 1 > QUESTIONS_MAX
         if question.method != "motion" and 0 < len(names) <= seats and not too_many:
@@ -354,7 +381,7 @@ def with_motions(form: DraftForm, number: int) -> DraftForm:
             title = answer(question.title or form.title, f"{name}?")
             texts = "\n\n".join(filter(None, (question.about, statements.get(name))))
             about = "\n".join(filter(None, (texts, link)))
-            motions.append(QuestionForm(title=title, about=about))
+            motions.append(QuestionForm(title=title, about=about, quorum=question.min_turnout))
     return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
 
 
@@ -392,6 +419,8 @@ def run_off(definition: Definition, result: Result, *, is_first: bool) -> Questi
         for tie in result.ties
         if (tie.outcome, tie.by) == ("elected", "lot")
     ]
+    if definition.contest.method == "star":  # the loser of a lot may have won a later seat
+        open_seats = [each for each in open_seats if {*each.candidates} - {*result.winners}]
     open_seats += [result.undecided] if result.undecided else []
     if not open_seats:
         return None
@@ -416,7 +445,9 @@ def _question_form(definition: Definition, about: str) -> QuestionForm:
         method=contest.method,
         seats="1" if one_seat else str(contest.seats),
         choices=str(choices) if choices else "",
-        quorum=str(rules.quorum or "; ".join(rules.quorums or ())),
+        quorum=str(rules.min_turnout or rules.quorum or "; ".join(rules.quorums or ())),
+        turnout="1" if rules.min_turnout else "",
+        bloc="1" if contest.method == "star" and contest.seats > 1 else "",
         majority=rules.threshold or rules.majority or "; ".join(rules.majorities or ()),
         candidates="\n".join(f"{c.name} {c.about}" if is_link(c.about) else c.name for c in listed),
         statements=tuple((c.name, c.about) for c in listed if c.about and not is_link(c.about)),
@@ -439,6 +470,11 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
     if refused := conflict({"shares": by_share, "stv": is_stv, "ties for officers": leaves_ties}):
         raise BadDraft(say(refused.advice))
 
+    min_turnout = None
+    if form.min_turnout:
+        min_turnout = _min_turnout(form.min_turnout, by_share=by_share)
+        form = replace(form, quorum="")
+
     rules: dict[str, Any] = {}
     if form.method in WITH_QUORUM:
         majority = "threshold" if form.method == "motion" else "majority"
@@ -450,17 +486,18 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         raise BadDraft(say(text))
     if leaves_ties:
         rules["tie"] = "officers"
+    rules["min_turnout"] = min_turnout
 
     given = {name: value for name, value in rules.items() if value is not None}
-    one_seat = form.method in ONE_SEAT  # the form hides the field
+    seats = 1 if form.has_one_seat else _number(form.seats, SEATS_PROBLEM)
     return PaperQuestion(
         title=form.title or title,
         method=form.method,
         candidates=dict[str, str | Person](candidates),
-        seats=1 if one_seat else _number(form.seats or "1", SEATS_PROBLEM),
+        seats=seats,
         choices=_number(form.choices, CHOICES_PROBLEM) if form.choices else None,
         about=_paragraphs(form.about) or msgspec.UNSET,
-        rules=msgspec.convert(new_rules(form.method, given), Rules),
+        rules=msgspec.convert(new_rules(form.method, given, seats), Rules),
     )
 
 
@@ -495,6 +532,17 @@ def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:
     if problem := majorities.problem(needed, quorums):
         raise _impossible(BadFile(problem))
     return {"majorities": tuple(needed) or None, "quorums": tuple(quorums) or None}
+
+
+def _min_turnout(formula: str, *, by_share: bool) -> str:
+    """Returns the rule for the quorum of an election, which has one condition. Raises BadDraft."""
+    rule = _whole_quorum(formula, by_share=by_share)
+    if majorities.problem((), [rule]):
+        text = later(
+            "The quorum must be a single number or proportion, such as 45 or 25%, not “{text}”."
+        )
+        raise BadDraft(say(text, text=formula))
+    return rule
 
 
 def _with_more(part: str) -> str:

@@ -1,4 +1,4 @@
-"""The menus for the majority and the quorum of a motion.
+"""The menus for the majority of a motion, and for the quorum of any question.
 
 A draft stores each rule as a formula, such as "more than 2/3 of members". The menus only show it,
 and write a new formula when an officer changes them. The fields for the majority of question 1:
@@ -142,16 +142,17 @@ def _amount(row: Condition) -> str:
     return f"more than {row.part}" if row.is_more else row.part
 
 
-def sent_formula(form: Mapping[str, str], name: RuleName, number: int, *, is_motion: bool) -> str:
+def sent_formula(form: Mapping[str, str], name: RuleName, number: int, *, visible_rows: int) -> str:
     """Returns the rule of a question that a browser or a program has sent.
 
-    Menus that nobody has changed keep the formula letter by letter.
+    Menus that nobody has changed keep the formula letter by letter. Browsers also send the rows
+    that the page hides, so only the first `visible_rows` count.
     """
     field = f"{name}{number}"
     formula = form.get(field, "").replace("\r\n", "\n")
     if form.get(f"{field}_shown") != form.get(field, ""):
         return formula
-    if not is_motion:  # the page hides the menus
+    if not visible_rows:
         return ""
     rows = tuple(
         Condition(
@@ -159,7 +160,7 @@ def sent_formula(form: Mapping[str, str], name: RuleName, number: int, *, is_mot
             tidy(form.get(f"{field}_part{row}", "")),
             form.get(f"{field}_of{row}", ""),
         )
-        for row in range(1, CONDITIONS_MAX + 1)
+        for row in range(1, visible_rows + 1)
     )
     chosen = formula_of(name, RuleMenus(rows, form.get(f"{field}_usual", OTHER)))
     shown = menus_of(name, formula)

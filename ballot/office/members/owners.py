@@ -76,4 +76,5 @@ def counted_twice(questions: Iterable[Definition], members: Iterable[Member]) ->
 def _counts_members(question: Definition) -> bool:
     rules = question.contest.rules
     needed = (majorities.majority(text).of_members for text in rules.majorities or ())
-    return any(needed) or any(majorities.quorum(text)[1] for text in rules.quorums or ())
+    quorums = [rules.min_turnout] if rules.min_turnout else rules.quorums or ()
+    return any(needed) or any(majorities.quorum(text)[1] for text in quorums)

@@ -12,14 +12,15 @@ from itertools import combinations, product
 
 NOBODY = "none-of-these"
 STV = "stv-scottish-wigm"
-RANKED = ("irv", STV, "schulze")
+MEEK = "stv-meek"
+RANKED = ("irv", STV, "schulze", MEEK)
 METHODS = ("motion", "plurality", "approval", "star", *RANKED)
 USUAL_MAJORITIES = ("", "2/3", "3/4", "100%")
 ROWS = (1, 2)
 
 DECIDING_FIELDS = {
     *("shares", "proxies", "method1", "seats1", "choices1", "candidates1", "none1", "tie1"),
-    *("majority1", "majority1_usual", "quorum1"),
+    *("majority1", "majority1_usual", "quorum1", "turnout1", "bloc1"),
     *(
         f"{rule}1_{menu}{row}"
         for rule, menu, row in product(("majority", "quorum"), ("more", "part", "of"), ROWS)
@@ -137,12 +138,18 @@ def motion(form, ballots, roll):
 NO_WINNER = frozenset({frozenset()})
 
 
+def misses_turnout(form, ballots, roll):
+    """Returns whether too few have voted in an election. `roll` has each member's weight."""
+    all_yes = [(weight, ["yes"]) for weight, _ in ballots]
+    return "turnout1" in form and motion(form, all_yes, roll) == "no decision"
+
+
 def winners(form, ballots, standing):
     """Returns all possible sets of winners among the candidates who have not withdrawn."""
     method = form["method1"]
     seats = int(form["seats1"])
     if method == "star":
-        return _star(ballots, standing)
+        return _bloc_star(ballots, standing, seats)
     if method not in RANKED:
         left = [(weight, {*marks} & {*standing}) for weight, marks in ballots]
         valid = [ballot for ballot in left if len(ballot[1]) <= marks_limit(form)]
@@ -153,7 +160,7 @@ def winners(form, ballots, standing):
         return NO_WINNER
     if method == "irv":
         return _irv(orders, standing)
-    return (_stv if method == STV else _schulze)(orders, standing, seats)
+    return {STV: _stv, MEEK: _meek, "schulze": _schulze}[method](orders, standing, seats)
 
 
 def _unbeaten(names, seats, beats):
@@ -175,7 +182,7 @@ def _order(ranks, standing, method):
     order = []
     for rank in ranks:
         left = [name for name in rank if name in standing]
-        if method == STV and (not rank or len(left) > 1):
+        if method in (STV, MEEK) and (not rank or len(left) > 1):
             break
         if len(left) == 1:
             order += left
@@ -231,6 +238,43 @@ def _stv(ballots, names, seats):
     return stage([(one, order[0], order) for _, order in ballots], {*names}, set(), set(), [])
 
 
+def _meek(ballots, names, seats):
+    """A tie for the last place may go either way here."""
+    one = 10**9
+
+    def up(number, divisor):
+        return -(-number // divisor)
+
+    def stage(keep, hopeful, elected):
+        if len(elected) == seats:
+            return {frozenset(elected)}
+        if len(elected | hopeful) <= seats:
+            return {frozenset(elected | hopeful)}
+        before = float("inf")
+        while True:
+            votes = Counter()
+            for _, order in ballots:
+                value = one
+                for name in dict.fromkeys(order):
+                    taken = up(value * keep[name], one)
+                    votes[name] += taken
+                    value -= taken
+            quota = votes.total() // (seats + 1) + 1
+            if new := {name for name in hopeful if votes[name] >= quota}:
+                return stage(keep, hopeful - new, elected | new)
+            surplus = max(0, sum(votes[name] - quota for name in elected))
+            if surplus < 1000 or surplus >= before:
+                limit = min(votes[name] for name in hopeful) + surplus
+                last = [name for name in hopeful if votes[name] <= limit]
+                return {each for n in last for each in stage(keep | {n: 0}, hopeful - {n}, elected)}
+            before = surplus
+            keep = keep | {
+                n: min(one, up(up(keep[n] * quota, one) * one, votes[n])) for n in elected
+            }
+
+    return stage(dict.fromkeys(names, one), {*names}, set())
+
+
 def _schulze(ballots, names, seats):
     prefer = Counter()
     for weight, order in ballots:
@@ -244,6 +288,13 @@ def _schulze(ballots, names, seats):
     for via, a, b in product(names, repeat=3):
         chain[a, b] = max(chain[a, b], min(chain[a, via], chain[via, b]))
     return _unbeaten(names, seats, lambda a, b: chain[a, b] > chain[b, a])
+
+
+def _bloc_star(ballots, names, seats):
+    firsts = _star(ballots, names)
+    if seats == 1:
+        return firsts
+    return {one | rest for one in firsts for rest in _bloc_star(ballots, {*names} - one, seats - 1)}
 
 
 def _star(ballots, names):

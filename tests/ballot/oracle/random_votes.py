@@ -35,7 +35,7 @@ def _checkbox(random, chance):
 
 def random_form(random):
     """Returns the fields that a browser sends for a vote with one question."""
-    method = random.choice(("motion",) * 3 + manual.METHODS)
+    method = random.choice(["motion"] * 3 + [m for m in manual.METHODS if m != manual.MEEK])
     is_motion = method == "motion"
     names = () if is_motion else NAMES[: random.randint(3, 6)]
     seats = 1 if method in ("motion", "irv", "star") else random.randint(1, len(names) - 1)
@@ -59,6 +59,20 @@ def random_form(random):
         "quorum1_shown": "",
     }
     return form | _motion_fields(random, shares) if is_motion else form
+
+
+def _variant_fields(random, form):
+    """Returns fields that give an election Meek's method, several STAR seats, or a quorum."""
+    fields = {}
+    if form["method1"] == manual.STV:
+        fields["method1"] = manual.MEEK
+    if form["method1"] == "star" and not form["none1"]:
+        fields |= {"bloc1": "1", "seats1": random.choice("23")}
+    if form["method1"] != "motion" and random.random() < 0.6:
+        fields["turnout1"] = "1"
+        fields["quorum1_part1"] = random.choice(("1/2", "75%", "8"))
+        fields["quorum1_of1"] = random.choice(("votes", "members")) if form["shares"] else ""
+    return fields
 
 
 def _motion_fields(random, shares):
@@ -87,6 +101,8 @@ class Meeting:
         self.random = Random(seed)
         self.tellers = Random(f"tellers {seed}")
         self.form = random_form(self.random)
+        if seed % 6 == 5:  # none of the seeds that tests name for their rare ballots
+            self.form |= _variant_fields(self.random, self.form)
         self.method = self.form["method1"]
         self.is_old = self.random.random() < 0.25
         self.names = manual.candidates(self.form)
@@ -285,6 +301,9 @@ class Meeting:
             right = manual.tellers_totals(self.form, (marks for _, marks in ballots), self.standing)
             others = {"blank": result.blank, "informal": result.informal + result.overvoted}
             assert result.tally | others == right, f"{result.tally | others} instead of {right}"
+        if manual.misses_turnout(self.form, ballots, [*self.roll.values()]):
+            assert not (result.winners or result.undecided), "should have missed the quorum"
+            return
         if self.method != "motion":
             self._compare_election(result, manual.winners(self.form, ballots, self.standing))
             return
