@@ -244,6 +244,16 @@ def summary(contest: m.Contest, choice: m.Choice) -> list[tuple[str, str]]:
     return [(mark, names[id].full) for mark, id in marks_of(contest, choice)]
 
 
+def score_summary(
+    contest: m.Contest, choice: m.Choice, withdrawn: Collection[str]
+) -> list[tuple[str, str]]:
+    """Returns pairs such as ("5 of 5", "Ann"), the best first. Those who got 0 come last."""
+    names, scores = candidate_names(contest), choice_to_scores(choice, contest)
+    zeros = {id: 0 for id in names if id not in scores and id not in withdrawn}
+    most = most_marks(contest)
+    return [(texts.score(score, most), names[id].full) for id, score in (scores | zeros).items()]
+
+
 def marked(choice: m.Choice, mark: str, name: str) -> str:
     """Returns a name with its score or its rank, such as "Ann 5" or "1. Ann"."""
     return f"{name} {mark}" if choice.kind == "s" else f"{mark}. {name}" if mark else name

@@ -15,6 +15,7 @@ import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import TypeAlias
 
 import msgspec
@@ -30,6 +31,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.state import Status
 from ballot.election.vote import Vote
 from ballot.i18n.language import Spoken, address, current, say
+from ballot.i18n.local_time import moment
 from ballot.office.draft.form import introduction_of
 from ballot.report.html import Site, safe
 from ballot.report.names import with_usual_answers
@@ -60,6 +62,7 @@ from ballot.web.voting.ballot_form import (
     kind_of,
     question,
     read_choice,
+    score_summary,
     summary,
 )
 from ballot.web.voting.receipt import QuestionNumber, Receipt, make_receipt, named_ballot_number
@@ -203,6 +206,7 @@ class ReviewedQuestion(msgspec.Struct, frozen=True):
     marks: tuple[tuple[str, str], ...] = ()
     note: str = ""
     notes: str = ""
+    has_scores: bool = False
 
 
 def note_of(contest: m.Contest, marks: int, blank: str) -> str:
@@ -368,7 +372,11 @@ class BallotPage:
             number, contest = each.number, each.named.contest
             marks = summary(contest, choice)
             note = note_of(each.present.contest, len(marks), blank)
-            shown.append(ReviewedQuestion(number, each.sealed.title, tuple(marks), note))
+            has_scores = bool(marks) and kind_of(contest) == "scores"
+            if has_scores:
+                marks = score_summary(contest, choice, each.known.stats.candidates.withdrawn)
+            title = each.sealed.title
+            shown.append(ReviewedQuestion(number, title, tuple(marks), note, has_scores=has_scores))
             hidden += [(f"id{number}", id), (f"replaces{number}", old)]
             hidden += fields(number, contest, choice)
         return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
@@ -536,6 +544,7 @@ class BallotPage:
             code=self._code,
             seed=self._seed,
             notices=self._notices(),
+            times=self._times(),
             restored=self.restored,
             is_open=any(each.stage.is_open for each in self.questions),
             links=self._links(),
@@ -570,6 +579,14 @@ class BallotPage:
         if len(sentences) < 2:
             return [("", sentence) for sentence in sentences if sentence]
         return [(each.sealed.title, s) for each in self.questions if (s := each.sentence())]
+
+    def _times(self) -> dict[str, datetime]:
+        """Returns the time in each notice that names one, for the browser to convert."""
+        return {
+            each.sentence(): moment(each.at, each.sealed.time_zone or "")[0]
+            for each in self.questions
+            if each.at and "{time}" in each.stage.ballot
+        }
 
     def _waits(self) -> int | None:
         """Returns the seconds until the page can say something else, 0 if nobody knows them.

@@ -85,6 +85,8 @@ class SecretQuestion(msgspec.Struct, frozen=True):
     - too_many, same_rank: what is wrong with a ballot that has too many marks, or a rank twice
     - limits: what the count accepts, which is more than the ballot page does
     - outer, inner: the public keys of the envelopes
+    - scores: each possible score in words, from 0 on
+    - withdrawn: the ids of those who no longer stand
     """
 
     number: int
@@ -98,6 +100,8 @@ class SecretQuestion(msgspec.Struct, frozen=True):
     limits: MarkLimits
     outer: str
     inner: str
+    scores: tuple[str, ...] = ()
+    withdrawn: tuple[str, ...] = ()
 
 
 class SecretBallotPage(BallotPage):
@@ -235,6 +239,7 @@ def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQue
         "{title}: you have used the same number twice. Give each choice a different number.",
         title=title,
     )
+    scores = range(most + 1) if kind_of(contest) == "scores" else ()
     return SecretQuestion(
         number=question.number,
         key=question.known.key,
@@ -247,4 +252,6 @@ def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQue
         limits=mark_limits(sealed),
         outer=keys["outer"].hex(),
         inner=keys["inner"].hex(),
+        scores=tuple(texts.score(each, most) for each in scores),
+        withdrawn=tuple(question.known.stats.candidates.withdrawn),
     )

@@ -28,6 +28,7 @@ NEEDS = later(
     "from 2021 or later. Without them, nothing is sent. Please open your link on another device."
 )
 VOTES_FOR = later("You are voting on behalf of {name}.")
+LOCAL_TIME = later("Your local time: {time}.")
 CODE = later("Your code")
 CODE_HINT = later("16 letters and digits. You will find it in the message that contains your link.")
 CHECK = later("Check my ballot")
@@ -237,6 +238,11 @@ def hint(kind: str, most: int, candidates: int) -> str:
     if most >= candidates:
         return say("Choose as many as you like.")
     return say_count(most, "Choose up to {n} candidate.", "Choose up to {n} candidates.")
+
+
+def score(given: int, most: int) -> str:
+    """Returns a score with its scale, so that nobody takes it for a rank."""
+    return say("{score} of {most}", score=given, most=most)
 
 
 def too_many(title: str, most: int) -> str:

@@ -76,7 +76,7 @@ def test_a_single_server_holds_a_secret_vote_and_signs_it(cluster, board, tmp_pa
         path, vote = voted(board, "Alone at home")
         (key,) = vote.keys
         ballot, secrecy = request(f"{url}vote/{key}"), request(f"{url}secrecy")
-        assert f"<strong>{texts.ONE_COMPUTER}</strong> {texts.OFFICERS_CANNOT_READ}" in ballot.page
+        assert f"{texts.ONE_COMPUTER} {texts.OFFICERS_CANNOT_READ}" in ballot.page
         assert "The administrator of this server can, and so can anyone who" in secrecy.text
         assert "the administrator could keep a copy" in secrecy.text
         assert not OF_A_CLUSTER.search(secrecy.text.partition("Is my vote secret?")[2])
