@@ -56,38 +56,37 @@ class Listed(msgspec.Struct, frozen=True):
 
 
 def elections_page(
-    site: Site,
-    elections: Sequence[Listed],
-    *,
-    next: str | None,
-    problem: str,
-    title: str = "",
-    warnings: Sequence[str] = (),
-    download: str = "",
+    site: Site, elections: Sequence[Listed], *, next: str | None, problem: str
 ) -> str:
     """Returns a list of elections: open ones, results, and those that are not open yet.
 
-    `problem` says why the list may be out of date. `download` is the address of a vote.zip.
+    `problem` says why the list may be out of date.
     """
+    return TEMPLATES.fill(
+        "elections.html",
+        site=site,
+        title=say("Elections"),
+        description=list_description(elections),
+        groups=_groups(elections),
+        next=address(f"/?after={next}") if next else "",
+        problem=problem,
+    )
+
+
+def list_description(elections: Sequence[Listed]) -> str:
+    """Returns the text for the preview of a link: the first results, or else the stages."""
+    groups = _groups(elections)
+    results = [answer(row.info.title, row.won) for row in groups.get("Results", ()) if row.won]
+    numbers = ", ".join(f"{say(name)}: {len(rows)}" for name, rows in groups.items())
+    return ". ".join(results[:PREVIEW_RESULTS_MAX]) or numbers or say("There are no elections yet.")
+
+
+def _groups(elections: Sequence[Listed]) -> dict[str, list[Listed]]:
     groups: dict[str, list[Listed]] = {}
     for name in get_args(Group):
         if rows := [each for each in elections if each.stage.group == name]:
             groups[name] = rows
-    results = [answer(row.info.title, row.won) for row in groups.get("Results", ()) if row.won]
-    numbers = ", ".join(f"{say(name)}: {len(rows)}" for name, rows in groups.items())
-    return TEMPLATES.fill(
-        "elections.html",
-        site=site,
-        title=title or say("Elections"),
-        description=". ".join(results[:PREVIEW_RESULTS_MAX])
-        or numbers
-        or say("There are no elections yet."),
-        groups=groups,
-        next=address(f"/?after={next}") if next else "",
-        problem=problem,
-        warnings=warnings,
-        download=download,
-    )
+    return groups
 
 
 def front_page(site: Site) -> str:

@@ -281,7 +281,7 @@ def test_counts_on_one_computer_are_not_called_independent() -> None:
     for text in (cluster, alone):
         assert "Counted on one computer" in text and "independently" not in text
     assert "Alderbay" in cluster and "Alderbay" not in alone and "/map" not in alone
-    assert "administrator can also change ballots" in alone and "administrator" not in cluster
+    assert "trusting its administrator" in alone and "administrator" not in cluster
 
 
 @pytest.mark.parametrize(("paragraphs", "is_folded"), [(1, False), (40, True)])

@@ -162,7 +162,7 @@ def test_the_results_of_a_single_server_warn_of_its_administrator(club, site, na
     key = f"club/{name}-warning"
     club.add(key, {f"{key}-{n}": QUESTIONS[f"club/{name}"] for n in (1, 2)})
     page = site.get(f"/elections/{key}").text
-    assert ("administrator can also change ballots" in page) == (name == "ranked")
+    assert ("trusting its administrator" in page) == (name == "ranked")
 
 
 @pytest.mark.long
