@@ -51,6 +51,10 @@ LEVELS: Final = {
     "long_about": 11,
     SMALL_BOX: 11,
     PAPER_TOTALS: 11,
+    "contest.method=stv-meek": 12,
+    "contest.rules.transfer=meek": 12,
+    "contest.rules.bloc": 12,
+    "contest.rules.min_turnout": 12,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()

@@ -1,6 +1,6 @@
 """Reads and writes an election in a directory.
 
-    election.json           candidates and rules (format ballot-election/1 to 4: see `_format`)
+    election.json           candidates and rules (format ballot-election/1 to 5: see `_format`)
     ballots.jsonl[.gz]      one JSON object per line: a ballot, and the number of identical ones
     members.jsonl           by share: the same with numbers of members, since the other has votes
     result.json             optional: the expected result
@@ -25,7 +25,10 @@ from ballot.election.paper_totals import totals_problem
 from ballot.election.validation import (
     KIND_NAMES,
     KIND_OF_METHOD,
+    MEEK,
+    NOT_FOR_MEEK,
     definition_problem,
+    has_statute_rules,
     name_problem,
     new_rules,
 )
@@ -41,6 +44,7 @@ FORMAT = "ballot-election/1"
 FORMAT_2 = "ballot-election/2"
 FORMAT_3 = "ballot-election/3"
 FORMAT_4 = "ballot-election/4"
+FORMAT_5 = "ballot-election/5"
 MEMBERS = "members.jsonl"
 
 SAMPLE = Path(__file__).parents[2] / "sample"
@@ -125,8 +129,9 @@ def load(
     notes: list[str] = []
     election = _read_json(file, _Election, notes)
     if method is not None and method != election.contest.method:
-        election.contest.method = method
-        election.contest.rules |= new_rules(method, {})
+        _change_method(election.contest, method)
+    if seats == 1:
+        election.contest.rules.pop("bloc", None)
     is_limit_lower = (
         election.contest.method == "plurality" and 0 < (seats or 0) < election.contest.seats
     )
@@ -242,6 +247,8 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 def _format(data: Dataset) -> str:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
+    if has_statute_rules(data.definition.contest):
+        return FORMAT_5
     # Even if unused, these fields are in the signed hash. Version 0.3.0 would drop them, and report
     # an honest export as altered.
     if data.definition.small_box or data.definition.long_about or data.definition.paper_totals:
@@ -280,9 +287,18 @@ def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
     raise FileError(file, line, f"is not valid JSON: {problem}")
 
 
+def _change_method(contest: _Contest, method: str) -> None:
+    """Gives a contest the rules of another method, and drops those that it cannot follow."""
+    if MEEK in (contest.method, method):
+        for name in ("transfer", *NOT_FOR_MEEK):
+            contest.rules.pop(name, None)
+    contest.method = method
+    contest.rules |= new_rules(method, {})
+
+
 def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[str, ...]]:
     """Returns the definition for CreateElection, and notes on ignored rules."""
-    if election.format not in (FORMAT, FORMAT_2, FORMAT_3, FORMAT_4):
+    if election.format not in (FORMAT, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5):
         raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
     read = election.contest
     if read.method not in KIND_OF_METHOD:
@@ -295,7 +311,7 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     if election.ballots.kind != need:
         problem = f"ballots.kind is {election.ballots.kind!r}, but {read.method} requires {need!r}"
         raise FileError(file, None, problem)
-    rules, notes = _rules(file, read.method, read.rules)
+    rules, notes = _rules(file, read)
     most = read.max_choices  # null means no limit; a missing limit is that of the method
     most = (len(read.candidates) or 1) if most is None else most or None
     contest = m.Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
@@ -320,14 +336,15 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     return definition, notes
 
 
-def _rules(file: Path, method: str, given: dict[str, Any]) -> tuple[m.Rules, tuple[str, ...]]:
+def _rules(file: Path, contest: _Contest) -> tuple[m.Rules, tuple[str, ...]]:
     """Returns the rules. A rule without a value (null) is the default one.
 
     `save` always writes the rule `tie`. So rules with `tie` are those of an election that exists,
     and rules without it are those of a new one.
     """
+    given = contest.rules
     if "tie" not in given:
-        given = new_rules(method, given)
+        given = new_rules(contest.method, given, contest.seats)
     known = {
         name: str(value) if name in SHARES else value
         for name, value in given.items()
