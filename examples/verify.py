@@ -47,6 +47,7 @@ MAX_DECISION_LENGTH = 200
 REQUIRED_COMMUNITIES = 3
 USUAL_COMMUNITIES = 4
 MAX_QUESTIONS = 100
+MAX_MEEK_ITERATIONS = 100_000
 PART_BYTES = 900_000
 UNITS_PER_SHARE = 1000
 
@@ -166,11 +167,12 @@ BASE64 = re.compile(r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{
 
 KINDS = {"v": "choice", "a": "approval", "r": "ranked", "s": "score"}
 DECIMALS = {"fixed-4-truncate": 4, "fixed-5-truncate": 5}
+NOT_IN_MEEK = ("quota", "arithmetic", "one_transfer_per_stage", "one_elected_per_stage")
 
 # fmt: off
 METHOD_KEYS = {
     "motion": "v", "plurality": "v", "approval": "a", "star": "s", "irv": "r", "schulze": "r",
-    "stv-scottish-wigm": "r", "stv-minneapolis": "r", "stv-portland": "r",
+    "stv-scottish-wigm": "r", "stv-minneapolis": "r", "stv-portland": "r", "stv-meek": "r",
 }
 RULES = {
     "overvote~": {"skip", "exhaust", "not-counted"}, "max_skipped_ranks~": NATURAL,
@@ -179,13 +181,13 @@ RULES = {
     "stop": {"majority-of-continuing", "two-remain"},
     "tie": {"lot", "most-recent-difference-then-lot", "officers"},
     "winner~": {"most-votes", "most-approvals"}, "blank": {"reported"}, "quota?": {"droop-int"},
-    "arithmetic?": set(DECIMALS), "transfer?": {"weighted-inclusive-gregory"},
+    "arithmetic?": set(DECIMALS), "transfer?": {"weighted-inclusive-gregory", "meek"},
     "one_transfer_per_stage?": bool, "one_elected_per_stage?": bool, "ties_allowed?": bool,
     "unranked?": {"tied-last"}, "strength?": {"winning votes"}, "variant?": str,
     "default_option?": str, "quorum?": object, "majority?": str, "threshold?": str,
     "max_score?": range(1, MAX_SCORE + 1), "finalist_ties?": {"match-ups"},
     "first_preference_required?": bool, "majorities?": [str], "quorums?": [str],
-    "casting_vote?": {"after-majorities"},
+    "casting_vote?": {"after-majorities"}, "min_turnout?": str, "bloc?": bool,
 }
 CANDIDATE = {
     "id": str, "name": str, "party~": str, "write_in": bool, "none_of_the_above": bool,
@@ -202,7 +204,7 @@ CODES = {
     "long_about?": bool, "small_box?": {"set-aside"}, "paper_totals?": bool,
 }
 ELECTION = {
-    "format": {f"ballot-election/{number}" for number in (1, 2, 3, 4)},
+    "format": {f"ballot-election/{number}" for number in (1, 2, 3, 4, 5)},
     "id": str, "title": str, "contest": CONTEST,
     "ballots": {"file": str, "kind": str, "count": NATURAL},
     "eligible~": NATURAL, "lot": str, "codes?": CODES, "slips?": NATURAL, "set_aside?": NATURAL,
@@ -408,10 +410,21 @@ class Contest:
             "default_option": rules.get("default_option") in self.candidates,
             "majorities": only_lists,
             "quorums": only_lists,
+            "min_turnout": not motion,
+            "transfer": (rules.get("transfer") == "meek") == (self.method == "stv-meek"),
         }
         for name, fits in allowed.items():
             expect(fits or not rules.get(name), f"the rule {name} does not fit this contest")
-        expect(self.seats == 1 or self.method not in ("irv", "star", "motion"), "too many seats")
+        expect(self.seats == 1 or self.method not in ("irv", "motion"), "too many seats")
+        if "bloc" in rules:
+            expect(self.method == "star" and self.seats > 1, "the rule bloc does not fit")
+        if self.method == "stv-meek":
+            expect(
+                rules.keys().isdisjoint(NOT_IN_MEEK)
+                and rules["eliminate"] != "batch"
+                and not rules["undeclared_write_ins_eliminated_first"],
+                "a rule does not fit Meek's method",
+            )
 
     def validate_changes(self, changes: Json) -> None:
         withdrawn = changes.get("withdrawn", [])
@@ -776,6 +789,41 @@ def requirement_of(rule: str) -> Requirement:
     return Requirement(bool(more_than), fraction_of(fraction), bool(of_all), unit)
 
 
+class Turnout:
+    """Who has voted and who could, in both units."""
+
+    def __init__(self, count: Count) -> None:
+        self.count = count
+        election = count.export.election
+        all_votes = election["shares"]["votes"] if count.export.by_share else election["eligible"]
+        self.everybody = {"votes": all_votes, "members": election["eligible"]}
+        self.cast = {"votes": count.result, "members": count.result.get("members", count.result)}
+
+    def has_quorum(self, rule: str) -> bool | None:
+        """Return None if the base is unknown."""
+        if len(rule.split()) == 2:
+            number, unit = match_rule(r"(\d+) (votes|members)", rule).groups()
+            scale = UNITS_PER_SHARE if unit == "votes" and self.count.export.by_share else 1
+            return bool(self.cast[unit]["ballots"] >= int(number) * scale)
+
+        quorum = requirement_of(rule)
+        base = self.everybody[quorum.unit]
+        return None if base is None else quorum.reached(self.cast[quorum.unit]["ballots"], base)
+
+
+def apply_min_turnout(count: Count) -> None:
+    if "min_turnout" not in count.rules:
+        return
+
+    reached = Turnout(count).has_quorum(count.rules["min_turnout"])
+    count.result["quorum_check"] = {True: "reached", False: "missed", None: "unknown"}[reached]
+    if not reached:
+        count.result.update(winners=[], ties=[], order=[], rounds=count.result["rounds"][:1])
+        count.result.pop("undecided", None)
+        for record in count.result["rounds"]:
+            record.update(elected=[], eliminated=[], transfers=[])
+
+
 # Plurality, approval and motions
 
 
@@ -816,11 +864,7 @@ class Motion:
         tally_choices(count)
         self.count = count
         self.yes, self.no = self.answer("yes"), self.answer("no")
-
-        election = count.export.election
-        all_votes = election["shares"]["votes"] if count.export.by_share else election["eligible"]
-        self.everybody = {"votes": all_votes, "members": election["eligible"]}
-        self.cast = {"votes": count.result, "members": count.result.get("members", count.result)}
+        self.turnout = Turnout(count)
 
         rules = list(count.rules.get("majorities", []))
         if "threshold" in count.rules:
@@ -839,28 +883,18 @@ class Motion:
         raise UnreadableError(f"the motion lacks the answer {word}")
 
     def yes_and_no(self, unit: str) -> tuple[int, int]:
-        return self.cast[unit]["tally"][self.yes], self.cast[unit]["tally"][self.no]
-
-    def has_quorum(self, rule: str) -> bool | None:
-        """Like has_majority, this is None if the base is unknown."""
-        if len(rule.split()) == 2:
-            number, unit = match_rule(r"(\d+) (votes|members)", rule).groups()
-            scale = UNITS_PER_SHARE if unit == "votes" and self.count.export.by_share else 1
-            return bool(self.cast[unit]["ballots"] >= int(number) * scale)
-
-        quorum = requirement_of(rule)
-        base = self.everybody[quorum.unit]
-        return None if base is None else quorum.reached(self.cast[quorum.unit]["ballots"], base)
+        tally = self.turnout.cast[unit]["tally"]
+        return tally[self.yes], tally[self.no]
 
     def has_majority(self, majority: Requirement) -> bool | None:
         yes, no = self.yes_and_no(majority.unit)
-        base = self.everybody[majority.unit] if majority.of_all else yes + no
+        base = self.turnout.everybody[majority.unit] if majority.of_all else yes + no
         return None if base is None else majority.reached(yes, base)
 
     def measurable(self) -> bool:
         return None not in [
             *map(self.has_majority, self.majorities),
-            *map(self.has_quorum, self.count.rules.get("quorums", [])),
+            *map(self.turnout.has_quorum, self.count.rules.get("quorums", [])),
         ]
 
     def tie(self) -> Json:
@@ -868,7 +902,7 @@ class Motion:
 
     def decide(self, *, casting_vote: bool) -> Json:
         quorums = [f"{quorum_of(self.count)} members", *self.count.rules.get("quorums", [])]
-        if not self.measurable() or not all(map(self.has_quorum, quorums)):
+        if not self.measurable() or not all(map(self.turnout.has_quorum, quorums)):
             return {}
 
         missed = [majority for majority in self.majorities if not self.has_majority(majority)]
@@ -931,6 +965,40 @@ def read_ranking(marks: Marks, rules: Json) -> tuple[list[str], bool]:
     return list(dict.fromkeys(preferences)), overvoted
 
 
+def classify_ranking(count: Count, marks: Marks, number: int) -> list[str]:
+    """Add ballots to their category, and return their preferences."""
+    preferences, overvoted = read_ranking(marks, count.rules)
+    if preferences:
+        count.result["votes"] += number
+    elif overvoted:
+        count.result["overvoted"] += number
+    elif any(marks) and count.rules.get("first_preference_required"):
+        count.result["informal"] += number
+    else:
+        count.result["blank"] += number
+    return preferences
+
+
+def extremes(group: list[str], tally: Mapping[str, int], outcome: str) -> list[str]:
+    return split_at(len(group) if outcome == "eliminated" else 1, group, tally)[1]
+
+
+def break_tie(count: Count, tied: list[str], outcome: str) -> str:
+    """Pick a candidate in the round that was recorded last."""
+    if len(tied) == 1:
+        return tied[0]
+
+    left, rounds = tied, count.result["rounds"]
+    if count.rules["tie"] == "most-recent-difference-then-lot":
+        for earlier in reversed(rounds[:-1]):
+            left = extremes(left, earlier["tally"], outcome)
+
+    picked = count.draw(left, f"{len(rounds)} {outcome}")[0]
+    by = "lot" if len(left) > 1 else "most-recent-difference"
+    count.record_tie(len(rounds), tied, outcome, [picked], by)
+    return picked
+
+
 @dataclass(slots=True)
 class Bundle:
     """Identical ballots. Nobody returns to the race, so each preference is read only once."""
@@ -954,20 +1022,11 @@ class Rounds:
         self.free = count.contest.seats
 
         for marks, number in count.marked.items():
-            count.result[self.place(marks, number)] += number
+            if preferences := classify_ranking(count, marks, number):
+                self.piles[preferences[0]].append(Bundle(iter(preferences), number, self.one))
+                self.tally[preferences[0]] += number * self.one
         self.exhausted: int = (count.result["blank"] + count.result["overvoted"]) * self.one
         self.begin_round()
-
-    def place(self, marks: Marks, number: int) -> str:
-        """Put ballots on their first pile, and return their category."""
-        preferences, overvoted = read_ranking(marks, self.rules)
-        if preferences:
-            self.piles[preferences[0]].append(Bundle(iter(preferences), number, self.one))
-            self.tally[preferences[0]] += number * self.one
-            return "votes"
-        if overvoted:
-            return "overvoted"
-        return "informal" if any(marks) and self.rules.get("first_preference_required") else "blank"
 
     def begin_round(self) -> None:
         tally = {c: Fraction(votes, self.one) for c, votes in self.tally.items()}
@@ -982,26 +1041,7 @@ class Rounds:
         )
 
     def pick(self, candidates: list[str], outcome: str) -> str:
-        def extremes(group: list[str], tally: Mapping[str, int]) -> list[str]:
-            return split_at(len(group) if outcome == "eliminated" else 1, group, tally)[1]
-
-        tied = left = extremes(candidates, self.tally)
-        if len(tied) == 1:
-            return tied[0]
-
-        if self.rules["tie"] == "most-recent-difference-then-lot":
-            for earlier in reversed(self.count.result["rounds"][:-1]):
-                left = extremes(left, earlier["tally"])
-
-        picked = self.count.draw(left, f"{self.round['round']} {outcome}")[0]
-        self.count.record_tie(
-            self.round["round"],
-            tied,
-            outcome,
-            [picked],
-            "lot" if len(left) > 1 else "most-recent-difference",
-        )
-        return picked
+        return break_tie(self.count, extremes(candidates, self.tally, outcome), outcome)
 
     def elect(self, candidates: list[str]) -> list[str]:
         elected = descending(candidates, self.tally)
@@ -1123,6 +1163,114 @@ def transfer_or_eliminate(rounds: Rounds, queue: list[str], quota: int) -> list[
     return without(queue, sources)
 
 
+# Meek STV
+
+ONE = 10**9
+SMALL_SURPLUS = ONE // 10**6
+
+
+def divide_up(number: int, divisor: int) -> int:
+    return -(-number // divisor)
+
+
+class Meek:
+    """Keep factors and votes, in units of the ninth decimal. Eliminated candidates have neither."""
+
+    def __init__(self, count: Count) -> None:
+        self.count = count
+        self.factors = dict.fromkeys(count.candidates, ONE)
+        self.continuing = list(count.candidates)
+        self.elected: list[str] = count.result["winners"]
+        self.tally: dict[str, int] = {}
+        self.quota = 0
+        self.rankings = [
+            (classify_ranking(count, marks, number), number)
+            for marks, number in count.marked.items()
+        ]
+
+    @property
+    def free(self) -> int:
+        return self.count.contest.seats - len(self.elected)
+
+    def paths(self) -> Counter[tuple[str, ...]]:
+        """Cut each ranking after its first continuing candidate, who takes all that is left."""
+        paths: Counter[tuple[str, ...]] = Counter()
+        for preferences, number in self.rankings:
+            path = []
+            for candidate in filter(self.factors.__contains__, preferences):
+                path.append(candidate)
+                if candidate not in self.elected:
+                    break
+            paths[tuple(path)] += number
+        return paths
+
+    def distribute(self, paths: Counter[tuple[str, ...]]) -> None:
+        self.tally = dict.fromkeys(self.factors, 0)
+        for path, number in paths.items():
+            value = ONE
+            for candidate in path:
+                taken = divide_up(value * self.factors[candidate], ONE)
+                self.tally[candidate] += taken * number
+                value -= taken
+        self.quota = sum(self.tally.values()) // (self.count.contest.seats + 1) + 1
+
+    def iterate(self) -> tuple[list[str], list[str]]:
+        """Return who is elected in this round, and who is tied for elimination."""
+        paths, previous, iterations = self.paths(), math.inf, 0
+        while True:
+            iterations += 1
+            self.distribute(paths)
+            if not self.count.result["votes"] or len(self.continuing) <= self.free:
+                return [], []
+
+            reached = [c for c in self.continuing if self.tally[c] >= self.quota]
+            if 0 < len(reached) <= self.free:
+                return reached, []
+
+            surplus = max(0, sum(self.tally[c] - self.quota for c in self.elected))
+            if not SMALL_SURPLUS <= surplus < previous or iterations == MAX_MEEK_ITERATIONS:
+                fewest = min(self.tally[c] for c in self.continuing)
+                return [], [c for c in self.continuing if self.tally[c] <= fewest + surplus]
+
+            previous = surplus
+            for candidate in self.elected:
+                kept = divide_up(self.factors[candidate] * self.quota, ONE)
+                votes = self.tally[candidate]
+                self.factors[candidate] = divide_up(kept * ONE, votes) if kept < votes else ONE
+
+    def record_round(self) -> Json:
+        tally = {c: Fraction(votes, ONE) for c, votes in self.tally.items()}
+        formal = self.count.result["ballots"] - self.count.result["informal"]
+        record = self.count.record_round(tally, formal - sum(tally.values()))
+        record["quota"] = Fraction(self.quota, ONE)
+        record["keep"] = {c: Fraction(self.factors[c], ONE) for c in self.elected}
+        return record
+
+    def elect(self, record: Json, candidates: list[str]) -> None:
+        elected = descending(candidates, self.tally)
+        record["elected"] += elected
+        self.elected += elected
+        self.continuing = without(self.continuing, elected)
+
+
+def count_meek(count: Count) -> None:
+    meek = Meek(count)
+    while meek.free and meek.continuing:
+        reached, tied = meek.iterate()
+        record = meek.record_round()
+        if not count.result["votes"]:
+            return
+
+        meek.elect(record, reached)
+        if tied:
+            loser = break_tie(count, tied, "eliminated")
+            record["eliminated"] = [loser]
+            meek.continuing.remove(loser)
+            del meek.factors[loser]
+        if len(meek.continuing) <= meek.free:
+            meek.elect(record, meek.continuing)
+
+
 # Schulze
 
 
@@ -1241,11 +1389,15 @@ class Star:
                 if score == count.contest.max_score:
                     self.best[candidate] += number
 
+    @property
+    def round(self) -> int:
+        return len(self.count.result["rounds"])
+
     def head_to_head(self, group: list[str]) -> dict[str, int]:
         return {a: sum(self.pairwise[a][b] for b in group) for a in group}
 
     def fill(
-        self, places: int, group: list[str], measures: list[str], label: str
+        self, places: int, group: list[str], measures: list[str], outcome: str
     ) -> tuple[list[str], str]:
         """Return who gets the places, and what decided it."""
         chosen: list[str] = []
@@ -1259,21 +1411,21 @@ class Star:
             chosen += above
             if len(chosen) + len(group) == places:
                 return chosen + group, measure
-        return (chosen + self.count.draw(group, label))[:places], "lot"
+        return (chosen + self.count.draw(group, f"{self.round} {outcome}"))[:places], "lot"
 
     def finalists(self) -> list[str]:
-        if len(self.count.candidates) <= 2:
-            return self.count.candidates
+        if len(self.totals) <= 2:
+            return list(self.totals)
 
-        above, group = split_at(2, self.count.candidates, self.totals)
+        above, group = split_at(2, list(self.totals), self.totals)
         places = 2 - len(above)
         if len(group) == places:
             return above + group
         if self.count.rules.get("finalist_ties") == "match-ups":
             return above + self.fill_by_match_ups(places, group)
 
-        chosen, by = self.fill(places, group, ["head-to-head", "best-scores"], "1 eliminated")
-        self.count.record_tie(1, group, "eliminated", without(group, chosen), by)
+        chosen, by = self.fill(places, group, ["head-to-head", "best-scores"], "eliminated")
+        self.count.record_tie(self.round, group, "eliminated", without(group, chosen), by)
         return above + chosen
 
     def fill_by_match_ups(self, places: int, group: list[str]) -> list[str]:
@@ -1286,9 +1438,9 @@ class Star:
 
             rest = without(group, advanced + out)
             if out:
-                self.count.record_tie(1, group, "eliminated", out, by)
+                self.count.record_tie(self.round, group, "eliminated", out, by)
             if advanced and rest:
-                self.count.record_tie(1, group, "advanced", advanced, by)
+                self.count.record_tie(self.round, group, "advanced", advanced, by)
             group = rest
         return chosen + group
 
@@ -1305,28 +1457,36 @@ class Star:
             above, level = split_at(places + 1, group, self.best)
             return above, without(worst, level), "best-scores"
 
-        return self.count.draw(group, "1 eliminated")[:1], [], "lot"
+        return self.count.draw(group, f"{self.round} eliminated")[:1], [], "lot"
 
 
 def count_star(count: Count) -> None:
     star = Star(count)
-    scoring = count.record_round(star.totals, count.result["blank"])
     if not count.result["votes"]:
-        return
+        count.record_round(star.totals, count.result["blank"])
 
+    while len(count.result["winners"]) < count.contest.seats and any(star.totals.values()):
+        fill_star_seat(count, star)
+
+
+def fill_star_seat(count: Count, star: Star) -> None:
+    scoring = count.record_round(dict(star.totals), count.result["blank"])
     scoring["eliminated"] = sorted(
-        without(count.candidates, star.finalists()), key=lambda c: star.totals[c]
+        without(star.totals, star.finalists()), key=lambda c: star.totals[c]
     )
-    finalists = without(count.candidates, scoring["eliminated"])
-    winners, by = star.fill(1, finalists, ["head-to-head", "score", "best-scores"], "2 elected")
-    if by != "head-to-head":
-        count.record_tie(2, finalists, "elected", winners, by)
+    finalists = without(star.totals, scoring["eliminated"])
 
     tally = star.head_to_head(finalists)
     runoff = count.record_round(
         tally, count.result["votes"] + count.result["blank"] - sum(tally.values())
     )
-    runoff["elected"] = count.result["winners"] = winners
+    winners, by = star.fill(1, finalists, ["head-to-head", "score", "best-scores"], "elected")
+    if by != "head-to-head":
+        count.record_tie(star.round, finalists, "elected", winners, by)
+
+    runoff["elected"] = winners
+    count.result["winners"] += winners
+    del star.totals[winners[0]]
 
 
 # Checking the result
@@ -1347,6 +1507,8 @@ def recount(export: Export, *, corrected: bool = False) -> Json:
 
     if method == "motion":
         count_motion(count, corrected=corrected)
+    elif method == "stv-meek":
+        count_meek(count)
     elif method.startswith("stv-"):
         count_stv(count)
     else:
@@ -1359,6 +1521,7 @@ def recount(export: Export, *, corrected: bool = False) -> Json:
         }
         methods[method](count)
 
+    apply_min_turnout(count)
     apply_decision(count)
     return count.result
 
@@ -1379,7 +1542,7 @@ def check_equal(signed: Any, counted: Any, where: str) -> None:
         for index, item in enumerate(counted):
             check_equal(signed[index], item, f"{where}[{index}]")
     else:
-        decimal = isinstance(counted, Fraction) and re.fullmatch(NUMBER, str(signed))
+        decimal = isinstance(counted, Fraction) and re.fullmatch(rf"{NUMBER}(E-\d)?", str(signed))
         check(
             counted == (Fraction(signed) if decimal else signed),
             f"{where} is {signed}, but the recount gives {counted}",
@@ -1821,6 +1984,8 @@ def names_of(export: Export) -> dict[str, str]:
 def outcome_of(export: Export, result: Json) -> str:
     names = names_of(export)
     outcome = ", ".join(names[c] for c in result["winners"]) or "no winner"
+    if result.get("quorum_check", "reached") != "reached":
+        outcome += f" (quorum {result['quorum_check']})"
     if "undecided" in result:
         outcome += "; the officers have yet to decide between " + ", ".join(
             names[c] for c in result["undecided"]["candidates"]

@@ -49,7 +49,7 @@ RULES = {
     "blank": ["reported"],
     "quota": ["droop-int"],
     "arithmetic": ["fixed-4-truncate", "fixed-5-truncate"],
-    "transfer": ["weighted-inclusive-gregory"],
+    "transfer": ["weighted-inclusive-gregory", "meek"],
     "one_transfer_per_stage": [True, False],
     "one_elected_per_stage": [True, False],
     "ties_allowed": [True, False],
@@ -71,14 +71,18 @@ RULES = {
     ],
     "quorums": [("3 members",), ("more than 1/2 of members",), ("4 votes", "25% of all votes")],
     "casting_vote": ["after-majorities"],
+    # A missed turnout hides the count, so most votes have none.
+    "min_turnout": ["3 members", "4 votes", "more than 1/2 of members", "25% of all votes"]
+    + [UNSET] * 4,
+    "bloc": [True],
 }
 
 
-def random_export(seed: int) -> dict[str, bytes]:
+def random_export(seed: int, method: str = "") -> dict[str, bytes]:
     """Returns the files of an export that `ballot verify` must accept."""
     random = Random(seed)
     names = random.choice([NAMES, NAMES, NAMES[:1]])
-    definition = _definition(random, [*METHODS][seed % len(METHODS)], names)
+    definition = _definition(random, method or [*METHODS][seed % len(METHODS)], names)
     contest = definition.contest
 
     number = random.choice([0, 1, 2, 2, 3, 4, 4, 6, 8, 12, 40])

@@ -168,6 +168,13 @@ def test_both_accept_random_votes(verdict, first):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("method", ["stv-meek", "star"])
+def test_both_fill_several_seats_alike(verdict, method):
+    for seed in range(80):
+        assert verdict(zipped(random_export(seed, method), AT), seed) != FAILED
+
+
+@pytest.mark.long
 def test_both_correct_the_same_tied_motions(verdict):
     for seed in range(80):
         assert verdict(zipped(tied_motion(seed), AT), seed) != FAILED
