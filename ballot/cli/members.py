@@ -53,6 +53,7 @@ from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
 from ballot.office.draft.election_file import (
     FILE_EXAMPLE,
+    FileQuestion,
     PaperFile,
     read_election_file,
     read_voters,
@@ -60,6 +61,7 @@ from ballot.office.draft.election_file import (
 from ballot.office.members.duplicates import rows_listed_twice
 from ballot.office.members.language_column import language_match, spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
+from ballot.report.conditions import rules_without_effect
 from ballot.report.names import printable
 from otp.core.system.files import replacing
 
@@ -111,6 +113,8 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     notes: list[str] = []
     file = read_election_file(arguments.file, notes)
+    for question in file.questions if isinstance(file, PaperFile) else (file,):
+        notes += _unused_rules(question)
     if isinstance(file, PaperFile):
         await _create_paper(session, arguments, file, notes)
         return
@@ -128,6 +132,17 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
         raise ConsoleError(f"{error}{more if voters else ''}") from None
     who = count(len(voters), "voter") if voters else "anyone can vote"
     session.show(done, f"created {file.key}: {who}; next: ballot open {file.key}")
+
+
+def _unused_rules(question: FileQuestion) -> list[str]:
+    """Returns a warning if the method of a question ignores its quorum or majority."""
+    contest = question.contest()
+    texts = [*rules_without_effect(contest)]
+    if not texts:
+        return []
+    if contest.rules.quorum and contest.method != "motion" and not contest.rules.min_turnout:
+        texts.append("To require a turnout, use a rule such as `min_turnout: 10% of all members`.")
+    return [f"{question.title!r}: {' '.join(texts)}"]
 
 
 async def _create_paper(

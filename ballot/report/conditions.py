@@ -66,7 +66,13 @@ def conditions(definition: Definition, eligible: int | None = None) -> tuple[str
         return (*said, " ".join((carried, *_casting_vote(contest))))
     if contest.method == "motion":
         return (*_quorum(definition, eligible), *_simple_majority(contest))
-    return (*_over_default_option(definition, eligible), _seats(contest), _ties(contest))
+    over_default = _over_default_option(definition, eligible)
+    return (*_min_turnout(contest), *over_default, _seats(contest), _ties(contest))
+
+
+def _min_turnout(contest: Contest) -> tuple[str, ...]:
+    rule = contest.rules.min_turnout
+    return (say("Quorum: {quorum}.", quorum=quorum_text(rule)),) if rule else ()
 
 
 def _casting_vote(contest: Contest) -> tuple[str, ...]:

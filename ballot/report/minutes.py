@@ -15,7 +15,7 @@ from ballot.report.html import TEMPLATES
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import correction, headline_with_reason
-from ballot.report.rounds import continuing
+from ballot.report.rounds import continuing, readable
 from ballot.report.shares import hides_totals, in_votes, members_sentence
 from ballot.report.tables import Table, pairwise_table, round_tables, tally_table
 
@@ -48,7 +48,7 @@ def question(
     """
     definition = with_usual_answers(definition)
     signed = continuing(in_votes(definition, counted))
-    result = corrected(definition, signed) or signed
+    result = readable(corrected(definition, signed) or signed)
     names = candidate_names(definition.contest)
     votes = None if result.method == "motion" or not result.tally else tally_table(result, names)
     others = (votes, pairwise_table(result, names))

@@ -18,9 +18,10 @@ def note_texts(result: Result) -> list[str]:
 
 
 def missed_rules(result: Result) -> dict[str, str]:
-    """Returns a clause for each note about a rule of `majorities` that a motion has missed."""
+    """Returns a clause for each note about a missed quorum or majority."""
     found = {}
-    for rule in result.rules.quorums or ():
+    turnout = result.rules.min_turnout
+    for rule in (turnout,) if turnout else result.rules.quorums or ():
         if (note := QUORUM_MISSED.format(rule)) in result.notes:
             found[note] = say("the quorum of {quorum} was not reached", quorum=quorum_text(rule))
     for rule in (*(result.rules.majorities or ()), *SIMPLE.values()):

@@ -12,9 +12,9 @@ from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.messages import Contest, Definition
 from ballot.election.short_names import cut, short_names
 from ballot.report.names import printable
-from ballot.report.rounds import continuing
+from ballot.report.rounds import continuing, lacks_quorum
 
-RCVIS_METHODS: Final = ("irv", "stv-scottish-wigm", "stv-minneapolis", "stv-portland")
+RCVIS_METHODS: Final = ("irv", "stv-scottish-wigm", "stv-minneapolis", "stv-portland", "stv-meek")
 """The format can describe only counts that transfer votes from round to round."""
 
 TITLE_CHARS_MAX: Final = 256
@@ -39,8 +39,13 @@ def rcvis_json(definition: Definition, result: Result) -> str:
         raise ValueError(f"RCVis cannot show a count by the method {result.method!r}")
 
     config = {"contest": cut(printable(definition.title), TITLE_CHARS_MAX)}
-    if result.quota is not None:
-        config["threshold"] = _number(result.quota)
+    quota: Votes | None = result.quota
+    counted = [*continuing(result).rounds]
+    if result.method == "stv-meek" and counted:
+        quota = counted[-1].quota or None  # the format has a single threshold
+        counted = _meek_rounds(counted)
+    if quota is not None and not lacks_quorum(result):
+        config["threshold"] = _number(quota)
 
     names = _distinct_names(definition.contest)
     elected_in = _election_rounds(result)
@@ -50,9 +55,26 @@ def rcvis_json(definition: Definition, result: Result) -> str:
             "tally": {names[id]: _number(votes) for id, votes in round_.tally.items()},
             "tallyResults": [*_outcomes(round_, elected_in, names)],
         }
-        for round_ in continuing(result).rounds
+        for round_ in counted
     ]
     return msgspec.json.encode({"config": config, "results": rounds}).decode() + "\n"
+
+
+def _meek_rounds(rounds: list[Round]) -> list[Round]:
+    """Fits the rounds of Meek's method to the format.
+
+    RCVis lets votes fall only once, right after an election. So a winner has the final votes from
+    then on, and nobody loses billionths to rounding. The last round may eliminate nobody.
+    """
+    fitted = [rounds[0]]
+    for round_ in rounds[1:]:
+        before, winners = fitted[-1].tally, round_.keep or {}
+        tally = {
+            id: rounds[-1].tally[id] if id in winners else max(votes, before[id])
+            for id, votes in round_.tally.items()
+        }
+        fitted.append(msgspec.structs.replace(round_, tally=tally))
+    return [*fitted[:-1], msgspec.structs.replace(fitted[-1], eliminated=())]
 
 
 def _distinct_names(contest: Contest) -> dict[str, str]:

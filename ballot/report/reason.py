@@ -9,9 +9,10 @@ from ballot.election.quorum import quorum_number, ratio
 from ballot.election.validation import motion_answers
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import number
-from ballot.report.conditions import part_text
+from ballot.report.conditions import part_text, quorum_text
 from ballot.report.names import candidate_names
 from ballot.report.notes import missed_rules
+from ballot.report.rounds import lacks_quorum
 from ballot.report.sentences import Status, headline, motion_threshold, people
 from ballot.report.shares import hides_totals
 
@@ -56,6 +57,8 @@ def correction(definition: Definition, result: Result, status: Status, eligible:
 
 
 def _headline(definition: Definition, result: Result, status: Status, eligible: int | None) -> str:
+    if lacks_quorum(result):
+        return say("Nobody is elected: {why}", why=_no_quorum(result))
     text = headline(definition, result.winners, status)
     if hides_totals(definition, result):
         return text
@@ -79,6 +82,13 @@ def _headline(definition: Definition, result: Result, status: Status, eligible: 
     if _is_nobody(definition, result) and _kept_out(definition, result, eligible):
         return say("Nobody is elected: {why}", why=why[0])
     return "; ".join((text, *why))
+
+
+def _no_quorum(result: Result) -> str:
+    if result.quorum_check == "unknown":
+        return say("the quorum cannot be checked without knowing who could vote")
+    quorum = quorum_text(result.rules.min_turnout or "")
+    return say("the quorum of {quorum} was not reached", quorum=quorum)
 
 
 def _undecided(definition: Definition, tie: Undecided, status: Status) -> str:

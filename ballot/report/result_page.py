@@ -22,7 +22,7 @@ from ballot.report.html import TEMPLATES, Site, Templates, safe
 from ballot.report.names import candidate_names, visible, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import correction, headline_with_reason
-from ballot.report.rounds import continuing
+from ballot.report.rounds import continuing, is_bloc_star, readable
 from ballot.report.sankey import NARROW, WIDE, diagram, sankey
 from ballot.report.shares import ONLY_OFFICERS, hides_totals, in_votes, members_sentence
 from ballot.report.stages import STAGES
@@ -198,7 +198,7 @@ def _with_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]
     """Returns the texts, charts and tables of a result."""
     definition = with_usual_answers(page.definition)
     signed = continuing(in_votes(definition, page.result))
-    result = corrected(definition, signed) or signed
+    result = readable(corrected(definition, signed) or signed)
     names = candidate_names(definition.contest)
     drawn = any(round_.transfers for round_ in result.rounds)
     left_out = diagram(result).left_out if drawn else ()
@@ -212,6 +212,7 @@ def _with_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]
     votes = tally_table(result, names)
     if votes and len(votes.rows) > BARS_MAX + 1:  # else the bars have all candidates
         tables = (votes,)
+    has_summary = (is_long or len(tables) > 1) and not is_bloc_star(result)
     return dict(
         title=trial_headline(trial) if trial else sentences.answer(question, headline),
         description=outcome if trial else f"{status}{', ' if day else ''}{day}. {outcome}",
@@ -227,7 +228,7 @@ def _with_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]
         wide=safe(sankey(result, names, WIDE)) if drawn else "",
         narrow=safe(sankey(result, names, NARROW)) if drawn else "",
         left_out=sentences.left_out_sentence(left_out),
-        summary=summary_table(result, names) if is_long or len(tables) > 1 else None,
+        summary=summary_table(result, names) if has_summary else None,
         tables=tables,
         is_long=is_long,
         pairs=pairwise_table(result, names),
@@ -250,7 +251,7 @@ def _without_totals(page: ResultPage, question: str, status: str) -> dict[str, A
         conditions=conditions(definition, page.eligible),
         notes=(say(ONLY_OFFICERS),),
         **dict.fromkeys(("trial", "bars", "steps", "tables", "summary", "pairs"), None),
-        **dict.fromkeys(("precincts", "ties"), None),
+        **dict.fromkeys(("precincts", "ties", "is_long"), None),
     )
 
 

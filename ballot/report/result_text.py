@@ -15,6 +15,7 @@ from ballot.files.no_ballots import RULES_LABEL
 from ballot.i18n.numbers import exact, listing, percent
 from ballot.report.names import candidate_names, printable
 from ballot.report.reason import correction, headline_with_reason, reasons
+from ballot.report.rounds import ROUNDED, is_bloc_star, readable, star_seats
 from ballot.report.sentences import (
     ballots_sentence,
     outcome,
@@ -46,19 +47,22 @@ def result_text(
 
     yield from wrapped(_winner(definition, result, eligible))
     yield from wrapped(correction(definition, result, "counted", eligible))
-    result = corrected(definition, result) or result
+    result = readable(corrected(definition, result) or result)
     yield from wrapped(f"{definition.title}: {ballots_sentence(result, eligible)}")
     yield ""
     if result.pairwise is not None:
         yield from _pairwise_table(result, result.pairwise, names)
     elif result.rounds:
-        yield from _round_table(result, names, width)
-        yield ""
+        for part in star_seats(result) if is_bloc_star(result) else (result,):
+            yield from _round_table(part, names, width)
+            yield ""
         for round_, text in zip(result.rounds, round_sentences(definition, result), strict=True):
             yield from wrapped(f"{round_.round}. {text}")
     else:
         yield from _tally_table(result, names)
     yield ""
+    if result.method == "stv-meek":
+        yield from wrapped(ROUNDED)
     for text in (*tie_sentences(definition, result), *result.notes):
         yield from wrapped(text)
     rules = (*rule_sentences(definition, eligible), *_unranked(result), *_values(definition))
@@ -72,10 +76,10 @@ def _winner(definition: Definition, result: Result, eligible: int | None) -> str
     if result.winners and result.method != "motion" and not {*nobody} & {*result.winners}:
         if why := reasons(definition, result, eligible):
             text = f"{text.removesuffix('.')}; {'; '.join(why)}."
-        if len(result.winners) == 1:
-            return text
         names = candidate_names(definition.contest)
         winners = listing(names[id].short for id in result.winners)
+        if len(result.winners) == 1:
+            return f"{winners} won. {text}" if result.method == "stv-meek" else text
         seats = definition.contest.seats
         of = "the" if len(result.winners) == seats else f"{len(result.winners)} of"
         return f"{winners} won {of} {seats} seats. {text}"
@@ -146,7 +150,8 @@ def _pairwise_table(
 def _round_table(result: Result, names: Mapping[str, str], width: int) -> Iterator[str]:
     """Yields the votes of each candidate: in the first round, and in the last ones that fit."""
     rounds = result.rounds
-    widest = max(len(exact(v)) for r in rounds for v in (*r.tally.values(), r.exhausted))
+    figures = (v for r in rounds for v in (*r.tally.values(), r.exhausted, r.quota or 0))
+    widest = max(len(exact(v)) for v in figures)
     fit = max(2, (width - NAME_COLUMNS_MAX) // (widest + 2))
     shown = [rounds[0], *rounds[1:][1 - fit :]]
     winners = {c: place for place, c in enumerate(result.winners)}
@@ -156,6 +161,8 @@ def _round_table(result: Result, names: Mapping[str, str], width: int) -> Iterat
         for c in sorted(places, key=lambda c: places[c])
     ]
     rows.append(("exhausted", *(exact(round_.exhausted) for round_ in shown)))
+    if result.method == "stv-meek":
+        rows.append(("quota", *(exact(round_.quota or 0) for round_ in shown)))
     yield from _table(("round", *(str(round_.round) for round_ in shown)), rows)
     if len(shown) < len(rounds):
         last = shown[1].round - 1

@@ -92,6 +92,7 @@ def public_result(definition: Definition, result: Result) -> PublicResult:
         overvoted=0,
         informal=0,
         changes=result.changes,
+        quorum_check=result.quorum_check,
     )
 
 

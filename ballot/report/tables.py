@@ -15,7 +15,15 @@ from ballot.files.sheets.cells import without_formulas
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import exact, percent
 from ballot.report.names import printable
-from ballot.report.rounds import percent_base, round_name, standing
+from ballot.report.rounds import (
+    ROUNDED,
+    for_seat,
+    is_bloc_star,
+    percent_base,
+    round_name,
+    standing,
+    star_seats,
+)
 
 ROW_CHARS = 76
 """The characters that all figures of a row may have, so that the table needs no scrolling."""
@@ -69,6 +77,12 @@ def round_tables(result: Result, names: Mapping[str, Name]) -> tuple[Table, ...]
     """
     if not result.rounds:
         return ()
+    if is_bloc_star(result):
+        seats = (_round_table(s, s.rounds, standing(s), names) for s in star_seats(result))
+        return tuple(
+            msgspec.structs.replace(table, caption=for_seat(n, table.caption))
+            for n, table in enumerate(seats, start=1)
+        )
     chars = max(len(exact(n)) for r in result.rounds for n in (*r.tally.values(), r.exhausted))
     fit = max(2, ROW_CHARS // (max(chars, len(round_name(10))) + COLUMN_GAP_CHARS))
     tables = -(-len(result.rounds) // fit)
@@ -105,7 +119,7 @@ def summary_table(result: Result, names: Mapping[str, Name]) -> Table:
         rows.append(TableRow(names[id].full, names[id].party, cells))
     heads = (say("Candidate"), say("First choices"), say("Final votes"), say("Round"))
     caption = say("All {n} candidates", n=len(rows))
-    return Table(caption, heads, tuple(rows))
+    return Table(caption, heads, tuple(rows), say(ROUNDED) if result.method == "stv-meek" else "")
 
 
 def _round_table(
@@ -117,15 +131,19 @@ def _round_table(
     exhausted = tuple(Cell(exact(r.exhausted)) for r in rounds)
     nobody = say("No preference") if star else say("No remaining choice")
     rows.append(TableRow(nobody, "", exhausted))
+    is_meek = result.method == "stv-meek"
+    if is_meek:
+        rows.append(TableRow(say("Quota"), "", tuple(Cell(exact(r.quota or 0)) for r in rounds)))
     first, last = rounds[0].round, rounds[-1].round
     heads = tuple(round_name(r.round) for r in rounds)
     if star:
-        caption, heads = say("Scores and runoff"), (say("Total score"), say("Runoff"))
+        caption = say("Scores and runoff")
+        heads = (say("Total score"), say("Runoff"))[: len(rounds)]
     elif first < last:
         caption = say("Votes in rounds {first} to {last}", first=first, last=last)
     else:
         caption = say("Votes in round {round}", round=first)
-    return Table(caption=caption, heads=(say("Candidate"), *heads), rows=tuple(rows))
+    return Table(caption, (say("Candidate"), *heads), tuple(rows), say(ROUNDED) if is_meek else "")
 
 
 def _cells(id: str, rounds: Sequence[Round]) -> Iterator[Cell]:
@@ -229,6 +247,8 @@ def result_csv(definition: Definition, result: Result) -> str:
     if result.rounds:
         name = "no preference" if result.method == "star" else "exhausted"
         table.writerow(["", name, "", *(r.exhausted for r in rounds)])
+        if result.method == "stv-meek":
+            table.writerow(["", "quota", "", *(r.quota for r in rounds)])
     else:
         table.writerow(["", "blank", "", result.blank])
         if result.overvoted:

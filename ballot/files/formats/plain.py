@@ -19,7 +19,7 @@ def plain_contest(
 ) -> Contest:
     """Returns a contest with the usual rules of its method. Raises FileError."""
     given = {"ties_allowed": True} if method == "schulze" else {}
-    rules = msgspec.convert(new_rules(method, given), Rules)
+    rules = msgspec.convert(new_rules(method, given, seats), Rules)
     contest = Contest("question", method, tuple(candidates), rules, seats=seats)
     if problem := definition_problem(Definition("title", contest)):
         raise FileError(file, line, problem)

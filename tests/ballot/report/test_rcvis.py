@@ -90,7 +90,18 @@ def random_count(method, seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("method", RCVIS_METHODS)
+def test_meek_has_its_totals_and_its_last_quota():
+    for seed in range(45):
+        definition, result = random_count("stv-meek", seed)
+        file = validated(rcvis_json(definition, result))
+
+        assert Decimal(file["config"]["threshold"]) == result.rounds[-1].quota
+        entries = [entry for round_ in file["results"] for entry in round_["tallyResults"]]
+        assert tuple(e["elected"].lower() for e in entries if "elected" in e) == result.winners
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", [each for each in RCVIS_METHODS if each != "stv-meek"])
 def test_the_transfers_lead_from_each_round_to_the_next(method):
     for seed in range(100):
         definition, result = random_count(method, seed)
