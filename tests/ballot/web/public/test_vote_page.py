@@ -102,6 +102,7 @@ def test_each_method_has_its_own_bars_without_another_count(
 ):
     monkeypatch.setattr(counts, "SMALL_BYTES_MAX", small_bytes)
     questions = [question(method) for method in KIND_OF_METHOD if method != "motion"]
+    questions += [question("star", 3), question(STV, 3, min_turnout="60% of all members")]
     page, own = hold(*questions, QUESTIONS["club/corrected"], language=language)
     assert charts(page) == [charts(each)[0] for each in own]
     assert not work
@@ -129,10 +130,10 @@ def test_many_winners_are_a_list(hold, language):
     assert winners[0] not in re.search('class="outcome">[^;/]*', page)[0]
 
 
-@pytest.mark.parametrize("language", ["en", "uk"])
-def test_ten_questions_of_ten_candidates_fit_into_100_kib(hold, language):
-    page, _ = hold(*[question(STV, 9)] * 10, language=language)
-    assert page.count('class="track"') == 100
+@pytest.mark.parametrize("method", [STV, "stv-meek", "star"])
+def test_ten_questions_of_ten_candidates_fit_into_100_kib(hold, method):
+    page, _ = hold(*[question(method, 9)] * 10, language="uk")  # two bytes for each letter
+    assert len(charts(page)) == 10
     assert len(page.encode()) <= 100 * 1024
 
 
