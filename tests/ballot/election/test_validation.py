@@ -50,7 +50,7 @@ def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
         ({"rules": Rules(overvote="not-counted")}, "cannot be used with irv; use skip or exhaust"),
         ({"rules": Rules(overvote="skip", max_skipped_ranks=-1)}, "max_skipped_ranks is -1"),
         ({"method": "approval", "rules": Rules(overvote="skip")}, "cannot be used with approval"),
-        ({"method": "star", "seats": 2, "rules": Rules()}, "star fills one seat, not 2"),
+        ({"method": "motion", "seats": 2, "rules": Rules()}, "motion fills one seat, not 2"),
         ({"method": "star", "rules": Rules(max_score=101)}, "max_score is 101, expected 1 to 100"),
         (
             {"method": "stv-portland", "rules": Rules(stop="two-remain")},
