@@ -182,7 +182,7 @@ def _order(ranks, standing, method):
     order = []
     for rank in ranks:
         left = [name for name in rank if name in standing]
-        if method in (STV, MEEK) and (not rank or len(left) > 1):
+        if method == STV and (not rank or len(left) > 1):
             break
         if len(left) == 1:
             order += left

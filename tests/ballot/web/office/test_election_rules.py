@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -14,6 +16,7 @@ from ballot.office.draft.form import (
     definitions,
     draft_of,
     form_of,
+    run_off,
     with_motions,
 )
 from ballot.office.draft.seal_warnings import doubts
@@ -117,3 +120,12 @@ def test_a_file_gets_the_rule_that_older_versions_refuse(tmp_path, method):
     file = tmp_path / "vote.yaml"
     file.write_text(f"key: a/b\ntitle: T\nmethod: {method}\nseats: 2\ncandidates: {{a: A, b: B}}")
     assert not marker_problem(read_election_file(file).contest())
+
+
+def test_a_lot_between_two_winners_needs_no_run_off():
+    (council,) = sealed(paper_with(replace(STAR, seats="2", bloc="1")))
+    lot = SimpleNamespace(outcome="elected", by="lot", candidates=("ann", "ben"), chosen=("ann",))
+    result = SimpleNamespace(ties=[lot], undecided=None, winners=("ann", "ben"))
+    assert run_off(council, result, is_first=True) is None
+    result.winners = ("cleo", "ann")
+    assert run_off(council, result, is_first=True).names == ["Ann", "Ben"]
