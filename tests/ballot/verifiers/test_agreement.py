@@ -200,8 +200,9 @@ def test_both_refuse_the_same_changes(verdict, is_signed_again):
 
 def export_with(*words):
     """Returns the first complete random export with these words, and no restore or lost count."""
+    method = next((name for name in METHODS if f'"{name}"' in words), "")
     for seed in range(1000):
-        files = random_export(seed)
+        files = random_export(seed, method)
         text = b"".join(files.values()).decode()
         is_complete = text.count('"basis"') == text.count('"public_key"')
         is_plain = not re.search('backup_at|did not answer|"closed"', text)

@@ -1,0 +1,147 @@
+"""Version 0.7.0 refuses votes with rules that it would count differently, wherever it meets one."""
+
+import asyncio
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from ballot.client import Elections
+from ballot.cluster.versions import upgrade_first
+from ballot.election import messages as m
+from ballot.files.export.folder import load
+from tests.compat.stores.nodes import wait_for
+from tests.compat.stores.server import PASSPHRASE, Club
+from tests.otp.programs import run_python
+from tests.support.earlier import ROOT, code_of, git
+from tests.system.elections.clusters import SECONDS_MAX, ballot
+from tests.system.elections.mixed_cluster import NODES, TOKEN, mixed
+from tests.system.elections.polls import Poll
+
+__all__ = ["mixed"]  # a fixture
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("newer-rules")]
+
+RELEASE = "3b931fd4"
+VOTES = {
+    "meek": ("method: stv-meek\nseats: 2", "a b"),
+    "bloc": ("method: star\nseats: 2", "a=5 b=3"),
+    "turnout": ("method: irv\nrules: {min_turnout: 20 members}", "a"),
+    "plain": ("method: star", "a=5 b=3"),
+}
+"""The rules and the only ballot of each vote."""
+NEWER = ("meek", "bloc", "turnout")
+
+
+@pytest.fixture(scope="module")
+def earlier(tmp_path_factory):
+    folder = code_of(RELEASE, tmp_path_factory.mktemp("code"))
+    (folder / "verify.py").write_bytes(git(RELEASE, "show", f"{RELEASE}:examples/verify.py"))
+    return folder
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    """A folder with today's server, its backup, and all exports of each vote."""
+    folder = tmp_path_factory.mktemp("new")
+    with Club(folder / "server", "--url", "https://vote.club.example", "--name", "Club") as club:
+        for name, (rules, choice) in VOTES.items():
+            key, file = f"club/{name}", folder / "vote.yaml"
+            file.write_text(f"key: {key}\ntitle: T\ncandidates: {{a: A, b: B, c: C}}\n{rules}\n")
+            club.command("create", str(file))
+            club.command("open", key)
+            club.command("cast", key, "--credential", "ann", *choice.split())
+            club.command("close", key)
+            club.command("export", key, str(folder / name))
+            for kind in ("export.zip", "vote.zip"):
+                download(club, f"api/elections/{key}/{kind}", folder / f"{name}-{kind}")
+
+        words = ("-m", "ballot", "backup", str(folder / "backup"), "--run-dir", str(club.run_dir))
+        done = run_python(*words, input=PASSPHRASE, start_new_session=True, timeout=SECONDS_MAX)
+        assert done.returncode == 0, done.stderr
+    return folder
+
+
+def download(club: Club, path: str, file: Path) -> None:
+    """Saves an export as soon as it is signed."""
+
+    def verify() -> int:
+        file.write_bytes(club.fetch(path))
+        return ballot("verify", str(file)).returncode
+
+    wait_for(verify, 0)
+
+
+@pytest.mark.parametrize("name", VOTES)
+def test_only_exports_with_newer_rules_are_refused(earlier, saved, name):
+    for program, file, refusal in (
+        ("-m ballot count", name, 2),
+        ("-m ballot verify", f"{name}-export.zip", 2),
+        ("-m ballot verify", f"{name}-vote.zip", 2),
+        ("verify.py", f"{name}-export.zip", 3),
+        ("verify.py", f"{name}-vote.zip", 3),
+    ):
+        done = run_python(*program.split(), str(saved / file), cwd=earlier)
+        said = done.stdout + done.stderr
+        assert done.returncode == (refusal if name in NEWER else 0), said
+        assert bool(re.search(r"ballot-election/5|result\.rules", said)) == (name in NEWER), said
+
+
+def test_a_backup_is_refused(earlier, saved, tmp_path):
+    words = ("serve", "--dir", str(tmp_path / "server"), "--restore", str(saved / "backup"))
+    done = run_python("-m", "ballot", *words, cwd=earlier, input=PASSPHRASE, start_new_session=True)
+    assert done.returncode != 0
+    assert "newer version" in done.stderr
+
+
+def test_a_downgraded_server_counts_only_other_votes_and_loses_none(earlier, saved, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.chdir(earlier)
+        patch.setenv("PYTHONPATH", str(earlier))
+        with Club(saved / "server") as club:
+            assert json.loads(club.fetch("api/community"))["level"] == 11
+            with ThreadPoolExecutor() as pool:  # each request waits for a writer in vain
+                paths = [f"api/elections/club/{name}/export.zip" for name in NEWER]
+                answers = [pool.submit(club.fetch, path) for path in paths]
+            assert [each.exception().code for each in answers] == [503] * len(NEWER)
+            assert club.result("club/plain")["winners"] == ["a"]
+
+    with Club(saved / "server") as club:
+        winners = [club.result(f"club/{name}")["winners"] for name in NEWER]
+    assert winners == [["a", "b"], ["a", "b"], []]
+
+
+def test_an_older_node_holds_such_votes_back_and_never_writes_one(earlier, saved, mixed):
+    mixed.start(ROOT, *NODES)
+    sockets = [*map(mixed.socket_dir, NODES)]
+    exports = [load(saved / name) for name in NEWER]
+
+    async def vote() -> None:
+        async with Elections(sockets, token=TOKEN) as elections:
+            polls = [Poll(mixed, elections) for _ in exports]
+            for poll, data in zip(polls, exports, strict=True):
+                await poll.must(m.CreateElection(**poll.head(), definition=data.definition))
+                await poll.must(m.OpenElection(**poll.head()))
+                await poll.five()
+            older = await polls[NEWER.index("bloc")].writer()
+
+        await asyncio.to_thread(mixed.replace, older, earlier)
+        async with Elections(sockets, token=TOKEN) as elections:
+            winners = []
+            for before, data in zip(polls, exports, strict=True):
+                new = Poll(mixed, elections)
+                refused = await new.ask(m.CreateElection(**new.head(), definition=data.definition))
+                assert refused == m.Refused("older_version", upgrade_first([older]))
+
+                poll = Poll(mixed, elections, before.key)
+                cast = m.Ballot("ann", data.groups[0].choice)
+                await poll.must(m.CastBallot(**poll.head("ann"), ballot=cast))
+                await poll.must(m.CloseElection(**poll.head()))
+                await poll.five()
+                assert await poll.writer() != older
+                winners.append((await elections.outcome(poll.key, count=True)).result.winners)
+            assert winners == [("a", "b"), ("a", "b"), ()]
+
+    asyncio.run(vote())
