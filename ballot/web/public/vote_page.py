@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import msgspec
+from litestar.exceptions import HTTPException
 
 from ballot.i18n.language import say
 from ballot.i18n.numbers import percent
@@ -17,7 +18,6 @@ from ballot.report.sentences import WINNERS_MAX, people
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.fresh import page_timeout
-from ballot.web.base.jobs import CountError
 from ballot.web.public import TEMPLATES
 from ballot.web.public.election_pages import Listed, list_description
 from ballot.web.results.counts import Counts, Overview
@@ -60,7 +60,7 @@ async def _card(counts: Counts, known: KnownElection, row: Listed) -> Card:
 
     headline, winners = _with_list(known, row.won, counts.winners(known) or ())
     overview = None
-    with suppress(CountError, TimeoutError):  # the outcome must not wait for its bars
+    with suppress(HTTPException, TimeoutError):  # the outcome must not wait for its bars
         async with page_timeout():
             overview = await counts.overview(known)
     if overview is None or not known.has_result:  # it may have been declared void meanwhile
