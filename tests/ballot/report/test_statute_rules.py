@@ -99,3 +99,13 @@ def test_tiny_elections_with_ties_and_vacant_seats_can_be_shown(method):
         ballots = {"".join(rng.sample("abcd", rng.randint(1, 4))): 1 for _ in range(seed % 7)}
         for text in shown(*election(method, ballots, seats=1 + seed % 4)):
             assert not re.search(r"\d\.\d{3}|\dE-|UNSET", text), seed
+
+
+@pytest.mark.parametrize(("voters", "has_line"), [(12, False), (13, True)])
+def test_a_motion_without_its_quorum_has_no_line_to_cross(voters, has_line):
+    answers = (Candidate("yes", "Yes"), Candidate("no", "No"))
+    definition = Definition("Sundays", Contest("m", "motion", answers, Rules(quorum=13)))
+    result = count(definition, {Choice("v", (("yes",),)): voters}, CountInputs(lot="seed"))
+    chart = bars(definition, result, candidate_names(definition.contest))
+    assert (chart.needed is not None) == has_line
+    assert (chart.note == "Quorum: 13 ballots.") != has_line
