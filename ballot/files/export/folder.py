@@ -17,6 +17,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from ballot.election import majorities
 from ballot.election import messages as m
 from ballot.election.candidates import changes_problem
 from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
@@ -311,7 +312,7 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     if election.ballots.kind != need:
         problem = f"ballots.kind is {election.ballots.kind!r}, but {read.method} requires {need!r}"
         raise FileError(file, None, problem)
-    rules, notes = _rules(file, read)
+    rules, notes = _rules(file, read, election.format)
     most = read.max_choices  # null means no limit; a missing limit is that of the method
     most = (len(read.candidates) or 1) if most is None else most or None
     contest = m.Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
@@ -336,7 +337,23 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     return definition, notes
 
 
-def _rules(file: Path, contest: _Contest) -> tuple[m.Rules, tuple[str, ...]]:
+def _rule_names(contest: _Contest, format: str) -> set[str]:
+    """Returns the rules that can apply. All others are ignored, with a note."""
+    names = set(m.Rules.__struct_fields__)
+    if format == FORMAT_5:
+        return names
+
+    # Earlier formats allowed any value for these two, and such a file must still open.
+    if contest.method != "star" or contest.seats == 1:
+        names.remove("bloc")
+    turnout = contest.rules.get("min_turnout")
+    is_quorum = isinstance(turnout, str) and not majorities.problem((), (turnout,))
+    if contest.method == "motion" or not is_quorum:
+        names.remove("min_turnout")
+    return names
+
+
+def _rules(file: Path, contest: _Contest, format: str) -> tuple[m.Rules, tuple[str, ...]]:
     """Returns the rules. A rule without a value (null) is the default one.
 
     `save` always writes the rule `tie`. So rules with `tie` are those of an election that exists,
@@ -345,10 +362,11 @@ def _rules(file: Path, contest: _Contest) -> tuple[m.Rules, tuple[str, ...]]:
     given = contest.rules
     if "tie" not in given:
         given = new_rules(contest.method, given, contest.seats)
+    names = _rule_names(contest, format)
     known = {
         name: str(value) if name in SHARES else value
         for name, value in given.items()
-        if name in m.Rules.__struct_fields__ and value is not None
+        if name in names and value is not None
     }
     if type(given.get("quorum")) is int:
         known["quorum"] = given["quorum"]
@@ -356,5 +374,5 @@ def _rules(file: Path, contest: _Contest) -> tuple[m.Rules, tuple[str, ...]]:
         rules = msgspec.convert(known, m.Rules)
     except msgspec.ValidationError as error:
         raise FileError(file, None, f"contest.rules: {error}") from None
-    unknown = (name for name in given if name not in m.Rules.__struct_fields__)
+    unknown = (name for name in given if name not in names)
     return rules, tuple(f"{file}: unknown rule {name!r} is ignored" for name in unknown)

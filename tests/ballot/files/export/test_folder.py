@@ -90,6 +90,14 @@ def test_unknown_rules_are_not_applied_in_silence(tmp_path: Path) -> None:
     assert read.notes == (f"{tmp_path}/election.json: unknown rule 'audit' is ignored",)
 
 
+@pytest.mark.parametrize(("name", "value"), [("min_turnout", 0.1), ("bloc", False)])
+def test_an_older_file_with_its_own_use_of_a_newer_rule_still_opens(tmp_path, name, value):
+    contest = {"rules": {"overvote": "skip", name: value}}
+    read = load(write(tmp_path, contest=contest))
+    assert read.notes == (f"{tmp_path}/election.json: unknown rule {name!r} is ignored",)
+    assert name in complaint(write(tmp_path, contest=contest, format="ballot-election/5"))
+
+
 def test_overvotes_without_a_rule_are_told(tmp_path: Path) -> None:
     lines = ['{"n":4,"r":[["a","b"],["a"]]}']
     assert load(write(tmp_path, lines=lines)).notes == ()
@@ -187,8 +195,8 @@ def test_broken_json_is_named_by_its_line(tmp_path: Path) -> None:
         (
             {"contest": {"method": "borda"}},
             "election.json: contest.method 'borda' is not supported; the supported methods are "
-            "plurality, approval, irv, stv-scottish-wigm, stv-minneapolis, stv-portland, schulze, "
-            "star, motion",
+            "plurality, approval, irv, stv-scottish-wigm, stv-minneapolis, stv-portland, stv-meek, "
+            "schulze, star, motion",
         ),
         (
             {"contest": {"method": "approval"}},
