@@ -152,6 +152,7 @@ class Forwarded:
 
 class Forwarding(Plain):
     __eq__ = Forwarded()
+    __hash__ = None
 
 
 def test_a_class_whose_eq_needs_an_instance_is_pickled():
