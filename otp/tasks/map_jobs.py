@@ -19,7 +19,7 @@ from otp.client.tasks import printing_errors
 from otp.tasks.executor import Executor
 
 EXIT_PRIORITY = 15
-"""That of the standard pool: it ends before the managers and queues that its workers may use."""
+"""The standard priority: a pool ends before the managers and queues that its workers may use."""
 
 
 class Job(Protocol):

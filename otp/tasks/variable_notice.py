@@ -35,7 +35,9 @@ class VariableCheck:
         may_print: Callable[[], bool],
         initializer: object,
     ) -> None:
-        self._who, self._code, self._may_print = who, code, may_print
+        self._who = who
+        self._code = code
+        self._may_print = may_print
         self._unchecked: dict[tuple[str, str], Digests] = marshal.loads(digests)
         self._initializer = initializer
         self._count = 0

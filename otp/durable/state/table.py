@@ -43,9 +43,9 @@ LOG_BYTES_MIN, LOG_FACTOR = 4 << 20, 3
 EARLY_ENTRIES_MIN = 1000
 """An early sweep begins no sooner than so many entries after the last mark."""
 EARLY_BYTES_PER_ENTRY = 2 << 10
-"""It also waits for one entry for so many bytes of rows, which limits its cost per change."""
+"""An early sweep also waits for one entry per so many bytes of rows, which limits its cost."""
 EARLY_SWEEP_BYTES = 8 << 10
-"""It adds so much to each entry, in place of `SWEEP_BYTES`."""
+"""An early sweep adds so much to each entry, in place of `SWEEP_BYTES`."""
 ENTRY_BYTES = 200
 """The size of an entry without its rows: hashes, and its place in the store."""
 SWEEP_BYTES = 64 << 10
