@@ -1,4 +1,4 @@
-"""The manuals stay short, and their first pages agree with the sidebar, which only Sphinx shows."""
+"""The first pages of the manuals agree with the sidebar, which only Sphinx shows."""
 
 from __future__ import annotations
 
@@ -8,14 +8,6 @@ import pytest
 
 from tests.docs.pages import TEXTS
 
-GUIDES_MAX = 45
-WORDS_MAX = 138_000
-MANUAL = {
-    page: text
-    for page, text in TEXTS.items()
-    if re.fullmatch(r"docs/(otp/|elections/)?[\w-]+\.md", page)
-}
-
 
 @pytest.mark.parametrize("manual", ["otp", "elections"])
 def test_the_contents_and_the_sidebar_name_the_same_pages(manual: str) -> None:
@@ -24,16 +16,3 @@ def test_the_contents_and_the_sidebar_name_the_same_pages(manual: str) -> None:
 
     assert sidebar
     assert contents == sidebar
-
-
-def test_the_manuals_have_few_guides() -> None:
-    before_appendix, _ = TEXTS["docs/index.md"].split('"Appendix:', 1)
-    guides = re.findall(r"^(?:otp|elections)(?:/\S+)?$", before_appendix, re.M)
-
-    assert 0 < len(guides) <= GUIDES_MAX, "merge the new page into the guide of its subject"
-
-
-def test_the_manual_has_few_words() -> None:
-    words = sum(len(text.split()) for text in MANUAL.values())
-
-    assert 0 < words <= WORDS_MAX, "link instead of repeating, and give a rule instead of its cases"

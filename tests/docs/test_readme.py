@@ -24,16 +24,11 @@ from tests.support.ports import ports_in_a_row
 
 README = TEXTS["README.md"]
 START = "docs/otp/getting-started.md"
-WORDS_MAX = 1000
 SECONDS_MAX = 60
 
 
 def code(language, page="README.md"):
     return [b.code for b in BLOCKS if b.page == page and b.language == language]
-
-
-def test_it_is_short():
-    assert len(README.split()) <= WORDS_MAX
 
 
 def test_its_figures_are_those_of_the_benchmarks():

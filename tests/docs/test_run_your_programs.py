@@ -22,7 +22,6 @@ from tests.system.releases.commits import commit_all
 __all__ = ["machine"]  # fixtures
 
 PAGE = "run-your-programs.md"
-WORDS_MAX = 2000
 SITE = """
 def application(environ, start_response):
     start_response("200 OK", [])
@@ -51,9 +50,8 @@ SHORTER_WAITS = {
 }
 
 
-def test_it_is_short_and_needs_no_actors():
+def test_it_needs_no_actors():
     text = TEXTS[f"docs/otp/{PAGE}"]
-    assert len(text.split()) <= WORDS_MAX
     assert not re.search(r"\bactor|erlang", text, re.IGNORECASE)
 
 

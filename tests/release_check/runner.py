@@ -22,6 +22,7 @@ KEEPER = Path(__file__).with_name("keeper.py")
 PASSED = "passed"
 FAILED = "failed"
 NOT_RUN = "not run"
+LEFT_OUT = "left out"
 CANNOT_RUN = 77
 MAKE_CANNOT_RUN = re.compile(rf"make: \*\*\* \[.*\] \w+ {CANNOT_RUN}")
 """make exits with 2 after any error, but its last line has the exit code of the recipe."""
@@ -113,7 +114,8 @@ def judge(step: Step, code: int | None, output: str) -> Result:
     if code is None:
         return Result(FAILED, f"it exceeded its limit of {step.minutes_max:g} minutes")
     if code == CANNOT_RUN:
-        return Result(NOT_RUN, lines[-1] if lines else "it cannot run here")
+        outcome = LEFT_OUT if step.is_optional else NOT_RUN
+        return Result(outcome, lines[-1] if lines else "it cannot run here")
     if code != 0:
         return Result(FAILED, f"exit code {code}")
     if skipped := sum(map(int, re.findall(r"^SKIPPED \[(\d+)\]", output, re.MULTILINE))):
@@ -145,7 +147,7 @@ def run_steps(steps: Sequence[Step], root: Path, tree: Tree, lock: IO[str]) -> N
 
 
 def print_table(steps: Sequence[Step], root: Path, commit: str) -> bool:
-    """Returns whether all steps have passed."""
+    """Returns whether all steps have passed, apart from optional ones that cannot run here."""
     print(f"\n{'step':<16} {'result':<8} {'seconds':>7}")
     outcomes = []
     for step in steps:
@@ -155,8 +157,10 @@ def print_table(steps: Sequence[Step], root: Path, commit: str) -> bool:
         outcomes.append(result.outcome)
 
     counts = ", ".join(f"{outcomes.count(each)} {each}" for each in (PASSED, FAILED, NOT_RUN))
+    if left_out := outcomes.count(LEFT_OUT):
+        counts += f", {left_out} {LEFT_OUT}"
     print(f"commit {commit[:8]}: {counts}. The logs are in {RESULTS / commit}")
-    return outcomes.count(PASSED) == len(steps)
+    return outcomes.count(PASSED) + left_out == len(steps)
 
 
 def main(steps: Sequence[Step], root: Path, words: Sequence[str]) -> int:

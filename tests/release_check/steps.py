@@ -8,14 +8,25 @@ from typing import NamedTuple
 class Step(NamedTuple):
     name: str
     command: str
-    """A line for bash. The exit code 77 means that it cannot run here; its last line says why."""
+    """A script for bash. The exit code 77 means that it cannot run here; its last line says why."""
     minutes_max: float
+    is_optional: bool = False
+    """Whether the check can pass if this step cannot run here."""
 
 
 WITH_TOOLS = ".ci/install promtool && .ci/install kube-apiserver && PATH=$PATH:$PWD/.venv/tools/bin"
+REAL_BALLOTS = """
+for folder in ../shared/data/elections ../shared/data/ballot-files; do
+    [ -d $folder ] || { echo "other people's ballots: $folder is not there"; exit 77; }
+done
+.venv/bin/python -m pytest tests/ballot/election/counting/test_tally.py \
+    tests/ballot/files/test_known_winners.py
+"""
 
-# CI comes first, since it installs the browsers and servers that later steps use.
 STEPS = (
+    Step("lengths", ".venv/bin/python -m tests.release_check.lengths", minutes_max=5),
+    Step("real-ballots", REAL_BALLOTS, minutes_max=15, is_optional=True),
+    # CI installs the browsers and servers that later steps use.
     Step("ci", "bash .ci/run --strict", minutes_max=180),
     Step("very-long", f"{WITH_TOOLS} make test-long ARGS='-m very_long'", minutes_max=120),
     Step("properties", "make test-long ARGS='-m hypothesis'", minutes_max=120),

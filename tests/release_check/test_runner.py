@@ -15,7 +15,7 @@ import pytest
 
 from otp.testing import eventually
 from tests.release_check.runner import Result, judge
-from tests.release_check.steps import STEPS, Step
+from tests.release_check.steps import REAL_BALLOTS, STEPS, Step
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = """
@@ -43,8 +43,8 @@ class Project:
     def shell(self, line):
         subprocess.run(["sh", "-ec", line], cwd=self.root, env=self.environ, check=True)
 
-    def start(self, steps, *words, minutes_max=1):
-        rows = json.dumps([(name, command, minutes_max) for name, command in steps.items()])
+    def start(self, steps, *words, minutes_max=1, is_optional=False):
+        rows = json.dumps([(*step, minutes_max, is_optional) for step in steps.items()])
         check = subprocess.Popen(
             [sys.executable, "-c", PROGRAM, self.root, rows, *words],
             cwd=ROOT,
@@ -60,7 +60,8 @@ class Project:
         """Returns the exit code and the outcome of each step, with its note."""
         check = self.start(steps, *words, **options)
         self.output, _ = check.communicate(timeout=60)
-        rows = re.findall(r"^(\w+) +(passed|failed|not run) +[\d-]+ *(.*)$", self.output, re.M)
+        row = r"^(\w+) +(passed|failed|not run|left out) +[\d-]+ *(.*)$"
+        rows = re.findall(row, self.output, re.M)
         return check.returncode, {name: f"{one} {note}".strip() for name, one, note in rows}
 
     def orphan(self):
@@ -96,6 +97,14 @@ def test_it_goes_on_after_a_failure_and_repeats_only_what_has_not_passed(project
     (tmp_path / "mended").touch()
     assert project.run(steps) == (0, dict.fromkeys("abc", "passed"))
     assert (tmp_path / "b").read_text() == "ran\n"
+
+
+def test_an_optional_step_may_be_left_out_but_must_not_fail(project):
+    code, table = project.run({"a": REAL_BALLOTS}, is_optional=True)
+    assert code == 0
+    assert table["a"].startswith("left out other people's ballots")
+
+    assert project.run({"a": "false"}, is_optional=True) == (1, {"a": "failed exit code 1"})
 
 
 def test_results_count_only_for_their_commit_and_a_clean_tree(project):

@@ -18,7 +18,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = (
     "bin/make",
     ".ci/install",
-    ".ci/ballot-files",
     ".venv/bin/python",
     "tests/installations/second_suite.sh",
 )

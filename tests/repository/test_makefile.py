@@ -1,4 +1,4 @@
-"""`make help` stays short, and the manual has the targets that it leaves out."""
+"""Each target is in `make help` or in the manual."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ ROOT = Path(__file__).resolve().parents[2]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
 TARGETS = set(re.findall(r"^([a-z][a-z-]*):(?!=)", MAKEFILE, re.M))
 IN_HELP = re.findall(r"^\t@echo '  make ([a-z-]+)", MAKEFILE, re.M)
-IN_HELP_MAX = 15
 INTERNAL = {"lint-to-log"}
 
 
-def test_the_help_shows_few_targets() -> None:
-    assert 0 < len(IN_HELP) <= IN_HELP_MAX
+def test_the_help_shows_targets_that_exist() -> None:
+    assert IN_HELP
     assert set(IN_HELP) <= TARGETS
 
 

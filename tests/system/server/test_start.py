@@ -267,11 +267,6 @@ def test_sockets_have_a_short_path_wherever_the_folder_moves(tmp_path: Path) -> 
     assert sockets(deep.rename(tmp_path / ("deep" * 25))) != first
 
 
-def test_the_guide_stays_short() -> None:
-    guide = Path(__file__).parents[3] / "docs" / "elections" / "one-server.md"
-    assert len(guide.read_text("utf-8").split()) <= 800
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("system", [False, True])
 def test_systemd_accepts_the_unit(run: Serve, folder, tmp_path, system: bool) -> None:
