@@ -1,0 +1,18 @@
+"""All versions in the changelog use the same headings, in the same order."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+CHANGELOG = (Path(__file__).resolve().parents[2] / "CHANGELOG.md").read_text("utf-8")
+HEADINGS = ["Check whether you are affected", "Security", "Added", "Changed", "Fixed"]
+
+
+def test_each_version_has_only_the_usual_headings():
+    _, *versions = CHANGELOG.split("\n## ")
+    assert versions
+
+    for version in versions:
+        found = re.findall(r"^(?:#+ |\*\*)(.+)$", version, re.M)
+        assert found == [heading for heading in HEADINGS if heading in found]
