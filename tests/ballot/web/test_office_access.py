@@ -169,7 +169,7 @@ def test_each_route_is_known(closed):
         ("Cat", 403),
         pytest.param("Dan", 403, marks=pytest.mark.long),
         pytest.param("Eve", 403, marks=pytest.mark.long),
-        pytest.param("Gus", 404, marks=pytest.mark.long),
+        ("Gus", 404),
         ("", 303),
     ],
 )

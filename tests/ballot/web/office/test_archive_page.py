@@ -78,7 +78,6 @@ def test_the_names_stay_until_the_time_on_the_page(board):
     assert board.store.forget(at) == [KEY]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_archived", [False, True])
 def test_a_later_officer_gets_only_the_result_and_the_questions(board, is_archived):
     if is_archived:
@@ -123,7 +122,6 @@ def test_only_the_minutes_need_the_elections(board, monkeypatch):
         assert copy(board, "Ann").status_code == 303
 
 
-@pytest.mark.long
 def test_a_vote_of_guests_stays_theirs(board):
     board.store.update(KEY, guests=(officer("Ann"),))
     archive(board)
@@ -132,6 +130,13 @@ def test_a_vote_of_guests_stays_theirs(board):
     assert board.send("Ann", f"{PATH}/minutes").status_code == 200
     assert board.send("Eve").status_code == 404
     assert KEY not in board.send("Eve", "/office").text
+
+
+def test_a_restored_vote_of_this_community_is_shown_to_later_officers_once_archived(board):
+    board.store.update(KEY, guests=(officer("Ann"),), is_home=True)
+    assert board.send("Eve").status_code == 404
+    archive(board)
+    assert board.send("Eve").status_code == 200
 
 
 @pytest.mark.long
