@@ -52,12 +52,14 @@ SOAK_SCRIPTS ?= 200
 SOAK_LOG_SETUPS ?= 500
 # With STRICT=1, `make soak` fails if it has to skip a chaos run.
 STRICT :=
+# The files or folders in which `make mutants` plants bugs. ARGS=--help lists its options.
+MODULE :=
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
-	test-compat test-previous test-kubernetes test-changed release-check record-release \
+	test-compat test-previous test-kubernetes test-changed release-check record-release mutants \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 # At most 15 targets, so that a newcomer finds the right one. docs/running-tests.md lists the others.
@@ -122,6 +124,12 @@ $(READY): $(VENV) pyproject.toml requirements.lock
 	@$(INSTALL) -e '.[bench]' && touch $@ \
 		|| echo 'supervisord, circus and gunicorn could not be installed: no figures of theirs' >&2
 
+# In a folder of its own, because it brings setproctitle, which would rename gunicorn's processes.
+.venv/.installed-mutmut: $(READY)
+	rm -rf .venv/mutmut
+	$(INSTALL) --no-compile --target .venv/mutmut mutmut
+	@touch $@
+
 .venv: $(READY)
 
 demo: $(DEMO)
@@ -165,6 +173,9 @@ test-compat: $(READY)
 
 test-previous: $(READY)
 	$(BIN)/python -m tests.previous -n $(JOBS) --dist loadgroup $(ARGS)
+
+mutants: .venv/.installed-mutmut
+	@PYTHONPATH="$(CURDIR)/.venv/mutmut" exec $(BIN)/python -m tests.mutants $(MODULE) $(ARGS)
 
 # With `setpriv`, the check also stops if only make is killed.
 release-check: $(READY)
