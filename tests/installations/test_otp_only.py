@@ -17,7 +17,7 @@ from otp.cli.main import main
 from otp.copies.coordination import open_records
 from otp.copies.records import CoordinationError
 from otp.core.system import extras
-from otp.spec import checks
+from otp.spec import node_checks
 from otp.spec.etcd import EtcdOptions
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -88,6 +88,6 @@ def test_the_advice_without_the_etcd_client(advice, monkeypatch):
 
 
 def test_the_advice_without_the_packages_of_the_dashboard(advice, monkeypatch):
-    monkeypatch.setattr(checks, "DASHBOARD_PACKAGES", ("no_such_package",))
+    monkeypatch.setattr(node_checks, "DASHBOARD_PACKAGES", ("no_such_package",))
     with pytest.raises(otp.SpecError, match=re.escape(advice["web"])):
         otp.loads("{id: root, node: {web: '127.0.0.1:9000'}, children: []}")

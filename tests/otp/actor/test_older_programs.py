@@ -10,7 +10,7 @@ import tenacity
 import wrapt
 
 import otp
-from otp.spec.checks import class_warnings
+from otp.spec.tree_warnings import class_warnings
 from otp.worker.decorators import WrittenArguments
 from otp.worker.methods import methods_of
 

@@ -12,8 +12,8 @@ import pytest
 from otp.core.errors import SpecError
 from otp.core.messages import Request
 from otp.core.tree import Backoff
-from otp.spec import checks
-from otp.spec.checks import check, find_problems, missing_programs_and_folders, unsafe
+from otp.spec import node_checks
+from otp.spec.checks import check, find_problems
 from otp.spec.loader import loads
 from otp.spec.rules import LEVELS_MAX, rules_of
 from otp.spec.tree import (
@@ -29,6 +29,7 @@ from otp.spec.tree import (
     TopologySpec,
     UpdateOptions,
 )
+from otp.spec.tree_warnings import missing_programs_and_folders, unsafe
 from otp.worker.gen_server import GenServer
 
 
@@ -653,7 +654,7 @@ def test_every_field_has_a_rule(spec: Any, elsewhere: set[str]) -> None:
 def test_a_dashboard_without_its_packages_says_what_to_install(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(checks, "DASHBOARD_PACKAGES", ("jinja2", "no_such_package"))
+    monkeypatch.setattr(node_checks, "DASHBOARD_PACKAGES", ("jinja2", "no_such_package"))
     (problem,) = lines(root(node=NodeOptions(web="127.0.0.1:9000")))
     assert "missing (no_such_package): pip install '.[web]'" in problem
 

@@ -12,10 +12,10 @@ import pytest
 from otp.core.errors import SpecError
 from otp.core.tree import EnvFile, WireChild
 from otp.spec import encode
-from otp.spec.checks import missing_programs_and_folders
 from otp.spec.environment import complete
 from otp.spec.loader import loads
 from otp.spec.tree import ChildSpec, Supervisor
+from otp.spec.tree_warnings import missing_programs_and_folders
 
 PROGRAM, WORKER = "id: a, command: [x]", "id: a, start: 'm:C'"
 TCP, FIRST = "ready: {tcp: '127.0.0.1:80'}", "update: {order: start_first}"

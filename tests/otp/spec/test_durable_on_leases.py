@@ -12,7 +12,7 @@ from otp.copies.lease_document import ANNOTATIONS_BYTES_MAX
 from otp.core.text import ID_CHARS_MAX
 from otp.core.tree import DurableConfig
 from otp.replication.messages import Record
-from otp.spec import checks, encode
+from otp.spec import durable_checks, encode
 from otp.spec.rules import SHARDS_MAX
 
 
@@ -47,8 +47,8 @@ def test_records_that_can_never_fit_are_refused():
 
 def test_the_estimate_refuses_nothing_that_could_fit():
     smallest = Record(1, "", ("",) * 3, "active", None, 1, f"<1.1@>:{'f' * 16}")
-    assert len(msgspec.json.encode(smallest)) >= checks.RECORD_BYTES_MIN
-    assert checks.LEASE_BYTES_MAX == ANNOTATIONS_BYTES_MAX
+    assert len(msgspec.json.encode(smallest)) >= durable_checks.RECORD_BYTES_MIN
+    assert durable_checks.LEASE_BYTES_MAX == ANNOTATIONS_BYTES_MAX
 
 
 def test_the_most_shards_fit_with_40_pods_that_have_the_longest_names():

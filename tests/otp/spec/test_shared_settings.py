@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 import otp
-from otp.spec import checks, diff, encode
+from otp.spec import diff, encode, tree_warnings
 from otp.spec.replicas import expanded
 from tests.otp.programs import write
 
@@ -50,4 +50,4 @@ def test_a_probe_that_another_process_may_answer(
     web = otp.ChildSpec(
         "web", command=["x"], socket="127.0.0.1:8000", replicas=replicas, liveness=probe
     )
-    assert len([*checks.misdirected(otp.Supervisor("root", [web]))]) == warns
+    assert len([*tree_warnings.misdirected(otp.Supervisor("root", [web]))]) == warns

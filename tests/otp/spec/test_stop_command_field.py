@@ -5,7 +5,7 @@ import pickle
 import pytest
 
 import otp
-from otp.spec.checks import missing_programs_and_folders
+from otp.spec.tree_warnings import missing_programs_and_folders
 
 DB = "command: [sh], stop_command: [./missing, 1]"
 FIRST = "update: {order: start_first}"
