@@ -43,7 +43,10 @@ def voter_hash(public: bytes) -> bytes:
 
 
 def ballot_id(envelope: bytes) -> bytes:
-    """Returns the command id of a ballot. So nobody can exchange the envelope."""
+    """Returns a ballot's command id.
+
+    The id is a hash of the envelope, so swapping the envelope would change it.
+    """
     return hashlib.sha256(envelope).digest()[: m.COMMAND_ID_BYTES]
 
 

@@ -1,7 +1,7 @@
 """Reads users' text files within size limits, in any common encoding, compressed or not.
 
 UTF-8 with or without a mark, UTF-16, else Windows-1252 or Mac Roman; lines end as on Linux,
-Windows or old Macs. Who reads a file with this module gets UTF-8 and "\\n".
+Windows or old Macs. This module converts them all to UTF-8 and "\\n".
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Manages the sign-in sessions of officers.
 
 A browser has a random cookie, and the store only its hash. Commands need the officer's own token,
-so the store has this, too: encrypted with a key that only the cookie gives. Who reads the store
-cannot act as an officer, and a stolen cookie is worth nothing after the officer has signed out.
+so the store has this, too: encrypted with a key that only the cookie gives. Reading the store is
+not enough to act as an officer, and a stolen cookie is worthless after the officer has signed out.
 """
 
 from __future__ import annotations

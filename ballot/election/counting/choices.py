@@ -19,7 +19,7 @@ class Choices(Mapping[Choice, int]):
     """The number of ballots for each choice, like a dict.
 
     A million different `Choice` objects need 400 MB. Here each choice is a text, with a letter for
-    its kind and one for each mark. Who reads a choice gets a new object.
+    its kind and one for each mark. Reading a choice creates a new object.
     """
 
     def __init__(self, ballots: Iterable[tuple[Choice, int]] = ()) -> None:

@@ -170,8 +170,12 @@ class OtherNodes:
         peer.disconnect("it has left the cluster")
         del self._peers[name]
 
-    def _has_room(self) -> bool:
-        """Whether a node fits that is known only by its hello. Generated names never return."""
+    def _make_room(self) -> bool:
+        """Returns whether there is room for a peer that is not configured.
+
+        With `discover`, a full table first drops one that is disconnected, since a node with a
+        generated name never comes back under that name.
+        """
         if self._config.discover and len(self._peers) >= PEERS_MAX:
             for name, peer in self._peers.items():
                 if not peer.configured and peer.endpoint is None:
@@ -234,7 +238,7 @@ class OtherNodes:
         endpoint.kind, endpoint.node = "node", name
         self._incoming[name] = endpoint
         peer = self._peers.get(name)
-        if peer is None and listen and self._has_room():
+        if peer is None and listen and self._make_room():
             peer = self._add(name, listen)
         if peer is not None:
             if listen and name not in self._configured:

@@ -51,7 +51,7 @@ def test_harmless_words_get_a_warning(notes_on, rule):
     assert f"is counted as {rule.split()[1]} of" in note
 
 
-def test_usual_words_get_none(notes_on):
+def test_common_wording_of_a_threshold_gets_no_warning(notes_on):
     assert notes_on("threshold: 2/3 of the votes") == []
 
 

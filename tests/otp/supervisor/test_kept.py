@@ -19,7 +19,7 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
 
 
-def test_the_next_node_knows_them(tmp_path: Path) -> None:
+def test_kept_stops_survive_a_restart_of_the_node(tmp_path: Path) -> None:
     KeptStopped(StateFile("stopped", "a", "b")).add("pool/w1")
     again = KeptStopped(StateFile("stopped", "a", "b"))
     assert [child.autostart for child in again.without(POOL, "pool").children] == [False, True]
