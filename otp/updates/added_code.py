@@ -19,6 +19,7 @@ def lacking_code(releases: ReleaseManager, changes: Sequence[AnyChange]) -> set[
     @cache  # many children may have the same class
     def lacks(release: Release, start: str) -> bool:
         module, _, attribute = start.partition(":")
+        # The payload names no class, or one of our own, which no release has to supply.
         if not module or module.partition(".")[0] == "otp":
             return False
         return is_only_on_disk(release.code, module, attribute)

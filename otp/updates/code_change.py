@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -15,6 +16,7 @@ from otp.core.frames import Failure
 from otp.core.messages import Reason
 from otp.core.paths import is_in_any
 from otp.core.requests import DeployInfo
+from otp.core.states import is_down, is_in_crash_loop
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release, Reuse
 from otp.spec.diff import AnyChange, Replace
@@ -24,6 +26,7 @@ from otp.supervisor.calls import Respond
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
+from otp.supervisor.states import rows
 from otp.updates.deploy_plan import (
     address_of,
     is_dynamic,
@@ -64,6 +67,13 @@ PASSES_MAX = 5
 UNCHANGED = "nothing was changed"
 
 
+class _Undone(UpdateAborted):
+    """Ends an update whose undo has met no problem.
+
+    `CodeChange.run` adds what is running, after the last wait: until then, a child may still crash.
+    """
+
+
 class CodeChange:
     """Loads a release, replaces processes, watches them for a trial period, and undoes that.
 
@@ -71,8 +81,10 @@ class CodeChange:
     """
 
     def __init__(self, update: Update, releases: ReleaseManager, info: DeployInfo) -> None:
+        update.loads_code = True
+        update.is_dry_run = info.dry_run
         self._update = update
-        self._progress = update.progress
+        self._trial = update.trial
         self._supervisors = update.supervisors
         self.replacer = ProcessReplacer(update)
         self.releases = releases
@@ -82,32 +94,35 @@ class CodeChange:
         self.groups = GroupKeeper(update, self.replacer, self.summary)
         self.recovery = Recovery(update)
         self.next_step = NextStep(update, releases)
-        self._mode: Mode = "deploy" if update.kind in ("deploy", "rollback") else "swap"
+        self._mode: Mode = "deploy" if update.is_deploy_or_rollback else "swap"
         self._outgoing = OutgoingCode(update, releases)
-        self._ends_loops = self._mode == "deploy" and not info.dry_run
+        # Only a deploy or rollback steps into crash loops and gives advice, but not in a dry run.
+        self._switches_release = update.is_deploy_or_rollback and not update.is_dry_run
         self._interrupted: set[str] = set()  # the addresses whose supervisor exited in their turn
         self._down: set[str] = set()  # the addresses that the plan lists as not running
-        self._crash = ""  # the first failure of the new code
-        self._crashed_path = ""
-        self.has_passed = False  # the trial is over, so a crash is an ordinary one
+        self.has_begun_loading = False  # until then, a failure is a refusal
+        self.is_unchanged = False  # a deploy or rollback has found its code and tree running
         self._older: set[int] = set()  # the serials of the processes from before the trial
         self._rebuilding = ""  # the address of the child that `introduce` is replacing
 
     def run(self, steps: Steps[None]) -> Steps[None]:
         """Takes the steps of the update. No release is deleted meanwhile: an undo may need it."""
         with self.releases.holding(), ExitStack() as stack:
-            if self._ends_loops:
+            if self._switches_release:
                 stack.enter_context(self._outgoing.excused())
             self.summary.report(previous=self.releases.table.current.name)
             try:
                 with aborting():
                     yield from self.groups.run(steps)
             except UpdateAborted as error:
-                if self.summary.info.step == "undoing":
+                if self._trial.is_undoing:
                     yield from self.inputs.after_undo()
-                self._report(has_failed=error.state == "failed" and not self.summary.info.committed)
+                self._report(has_failed=error.state == "failed" and not self._trial.is_committed)
+                if isinstance(error, _Undone):
+                    raise UpdateAborted(f"{error}; {self._outcome()}", state=error.state) from None
                 raise
-            if self._ends_loops and not self.summary.info.is_unchanged:
+            # After a real switch, the children that the old code has held up may start at last.
+            if self._switches_release and not self.is_unchanged:
                 self._outgoing.retry_migrations()
                 yield from self.next_step.await_starts()
             self._report(has_failed=False)
@@ -115,7 +130,7 @@ class CodeChange:
 
     def _report(self, *, has_failed: bool) -> None:
         self.inputs.report()
-        if self._ends_loops:
+        if self._switches_release:
             self.summary.report(next_step=self.next_step.text(has_failed=has_failed))
 
     # ------------------------------------------------------------ loading
@@ -130,6 +145,7 @@ class CodeChange:
         reuse: Reuse = "any",
     ) -> Steps[Release]:
         """Saves the code on disk, for this tree and for the children that requests have added."""
+        self.has_begun_loading = True
         self.summary.report(step="saving")
         declared = {spec.modules for spec in leaves(self._supervisors.tree)}
         specs = leaves(tree)
@@ -150,10 +166,11 @@ class CodeChange:
 
     def import_release(self, release: Release, tree: WireSupervisor) -> Steps[None]:
         """Imports a release in its fork server, to find errors before any process stops."""
+        self.has_begun_loading = True
         self.summary.report(step="importing", release=release.name)
         if problem := (yield from self.folders.check_imports(release)):
             raise UpdateAborted(f"{problem}; {UNCHANGED}")
-        if not self.summary.info.dry_run:
+        if not self._update.is_dry_run:
             self.releases.mark_deploy(release)
         extension = max(release.import_extension, import_limit.extension_for(tree))
         problem = yield from self.await_result(
@@ -161,7 +178,9 @@ class CodeChange:
         )
         if problem:
             raise UpdateAborted(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
-        if self._ends_loops:  # before the plan, which only has the children of running supervisors
+        if (
+            self._switches_release
+        ):  # before the plan, which only has the children of running supervisors
             table = self.releases.table
             yield from self._outgoing.revive(lambda address: table.at(address) is not release)
 
@@ -187,14 +206,9 @@ class CodeChange:
         """Within the block, a crash of the new code reverts the rollout, and does not count."""
 
         def fail(process: ChildProcess, problem: str) -> None:
-            if self.has_passed:
-                return
-            if not self._crash:
-                self._crash = f"{process.path} {problem}"
-                self._crashed_path = process.path
-            if self._ends_loops and not rollout.is_reverted:
-                self.replacer.abort_deploy = self.check_trial
-            rollout.revert()
+            if not self._trial.has_passed:
+                self._trial.fail(process.path, problem)
+                rollout.revert()
 
         def exited(above: RunningSupervisor, _: int, process: ChildProcess, reason: Reason) -> None:
             self._update.wake_soon()
@@ -202,6 +216,7 @@ class CodeChange:
                 if self.is_on_trial(rollout, process):  # so its new code is untested
                     fail(process, LEASE_ENDED)
                 return
+            # An ordered stop is no crash, and neither is an `__init__` that raises `Ignore`.
             if process.stopping or process.ignored:
                 return
             has_failed = reason.kind not in ("normal", "shutdown")
@@ -213,11 +228,13 @@ class CodeChange:
                 return
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or above.child(process.spec.id).is_recurring
+            # A rebuilt child is starting. Even a normal exit fails, unless it is meant to finish.
             if self._rebuilding and is_in_any(process.address, [self._rebuilding]):
                 if has_failed or not may_finish:  # the old spec starts next, with the old code
                     rollout.withdraw(self._rebuilding)
                     has_failed = True
             elif is_job:
+                # Otherwise, the result of a job is no part of the trial.
                 return
             if not has_failed:
                 return
@@ -228,6 +245,7 @@ class CodeChange:
             fail(process, f"{what}: {reason.text or reason}")
 
         self._older = {*self._update.spawner.processes}
+        # The children that are down without being in a crash loop, so they get no turn for now.
         self._down = {
             member.address
             for member in self._swappable(rollout)
@@ -251,9 +269,11 @@ class CodeChange:
         The rollout keeps them, since a supervisor may restart a child before the undo reaches it.
         """
         for member in members(self._supervisors.root):
+            # An undo restarts neither jobs nor children that had no process.
             if member.process is None or member.runs_once:
                 continue
             env_file = member.process.spec.env_file
+            # It reads no env file, or this update does not touch it.
             if env_file is None or not is_in_any(member.address, rollout.scope):
                 continue
             rollout.remember(
@@ -262,19 +282,10 @@ class CodeChange:
 
     def is_on_trial(self, rollout: Rollout, process: ChildProcess) -> bool:
         """Whether this process got new code or a new spec from the rollout, and may be undone."""
-        if process.serial in self._older or self.has_passed:
+        # The process is from before the rollout, or it is too late for an undo.
+        if process.serial in self._older or self._trial.has_passed:
             return False
         return rollout.has_given(process.address, process.release, process.declared)
-
-    def check_trial(self) -> None:
-        """Aborts the update if the new code has crashed, or the update cannot go on."""
-        self._update.check_cancelled()
-        self._update.check_may_start(())
-        if self._supervisors.root is None:
-            raise UpdateAborted("the tree was stopped or restarted in the meantime")
-        if self._crash:
-            self._progress.set(child=self._crashed_path)  # by now, it may be another child's turn
-            raise UpdateAborted(self._crash)
 
     def shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:
         """Watches all new processes for the longest `stable_for` among them.
@@ -295,11 +306,12 @@ class CodeChange:
             default=0.0,
         )
         self.summary.report(step="trial")
-        self._progress.enter((), "on trial", seconds, waits=True)
+        self._update.work_on((), "on trial", seconds, waits=True)
         yield from self._update.until(
-            lambda: bool(self._crash or self._update.cancelled_by), seconds
+            lambda: bool(self._trial.crash or self._update.cancelled_by), seconds
         )
-        self.check_trial()
+        self._update.check_trial()
+        # An added program may be on trial without being in the release. It may run anywhere.
         on_trial = [
             member
             for member in members(self._supervisors.root)
@@ -309,12 +321,14 @@ class CodeChange:
         problem = yield from self.folders.check_processes(
             rollout.new, on_trial, trial_seconds=seconds
         )
-        self.check_trial()
+        self._update.check_trial()
         if problem:
             raise UpdateAborted(problem)
         for member in members(self._supervisors.root):
+            # The child has passed, so its earlier crashes were those of other code.
             if member.process and self.is_on_trial(rollout, member.process):
                 self._supervisors.child(member.address).forget_crashes()
+        # `--new-code` needs no such note: an ordinary restart of these children follows.
         if untested and self._mode == "deploy":
             self.inputs.note(
                 f"not tested, since they were still waiting to start: {', '.join(untested)}; "
@@ -328,6 +342,7 @@ class CodeChange:
         doubts: dict[str, str] = {}  # one for all replicas or keys of a child
         for member in members(self._supervisors.root):
             process = member.process
+            # Only a `liveness` probe that is failing, or has no result, needs a note.
             if not (process and process.health and process.health.liveness_doubt):
                 continue
             if not member.runs_once and self.is_on_trial(rollout, process):
@@ -343,8 +358,9 @@ class CodeChange:
         for member in list(self._swappable(rollout)):
             if (process := member.process) is None or not self.is_on_trial(rollout, process):
                 continue
+            # A process that exits during its start loses its place, which also ends the wait.
             while process.starting and self._supervisors.place_of(process):
-                self.check_trial()
+                self._update.check_trial()
                 if self._update.reactor.now() > deadline:
                     raise UpdateAborted(f"{process.path} is not ready after {TURN_SECONDS_MAX:g} s")
                 yield from self._update.sleep(POLL_SECONDS)
@@ -357,8 +373,10 @@ class CodeChange:
 
     def _swappable(self, rollout: Rollout) -> Iterator[Member]:
         for member in members(self._supervisors.root):
+            # A new process would undo a stop: that of a request, or that of its supervisor.
             if not member.child.is_enabled or member.supervisor.is_stopping:
                 continue
+            # A job would repeat its work, and a child outside the release has no new code.
             if member.runs_once or not self.releases.includes(member.spec):
                 continue
             if rollout.covers(member.address):
@@ -372,18 +390,19 @@ class CodeChange:
         self.summary.report(step="replacing")
         for _ in range(PASSES_MAX):
             was_down = False
-            if self._ends_loops:
+            if self._switches_release:
                 was_down = yield from self._outgoing.revive(rollout.changes)
             stale = self.stale(rollout)
             self.summary.expect(member.display_path for member in stale)
             for batch in _batches(stale):
                 yield from self.groups.make_way(batch[0].address, partial(_follows_now, rollout))
                 yield from self._update.between_children()
-                self.check_trial()
+                self._update.check_trial()
                 yield from self._take_turn(rollout, batch)
-            self.check_trial()
+            self._update.check_trial()
             # The work of a job cannot be undone, so jobs get the new code only after the trial.
             rollout.advance_all(but=[at for at in self._jobs() if at not in early_jobs])
+            # This pass found no old process, and no restarting supervisor that could bring one.
             if not (stale or was_down):
                 return
         if stale := self.stale(rollout):
@@ -393,6 +412,7 @@ class CodeChange:
 
     def _jobs(self) -> Iterator[str]:
         for address, spec, above in walk(self._supervisors.tree):
+            # Dynamic jobs share a template, which has the address of their supervisor.
             if isinstance(spec, WireChild) and runs_once(spec, above):
                 yield address.rpartition("/")[0] if is_dynamic(above) else address
 
@@ -410,14 +430,15 @@ class CodeChange:
         try:
             yield from self._replace_batch(rollout, batch)
         except SupervisorGone:
-            if not self._ends_loops or self._update.cancelled_by:
+            # Only a deploy or rollback that is still wanted waits for the supervisor to return.
+            if not self._switches_release or self._update.cancelled_by:
                 raise
             if first.address in self._interrupted:
                 # It may never stay up for a whole turn, so the shared trial has to do.
                 rollout.advance(first.address)
             self._interrupted.add(first.address)
             yield from self._outgoing.await_stops()
-            self.check_trial()
+            self._update.check_trial()
             if not self._outgoing.comes_back(first.supervisor):
                 raise
 
@@ -430,11 +451,13 @@ class CodeChange:
 
         def count(swapped: SwapResult) -> None:
             self.summary.warn(swapped.warning)
-            self.check_trial()
+            self._update.check_trial()
             if swapped.new is not None:
                 self.summary.count(first.display_path, "replace", handed_over=swapped.handed_over)
                 if swapped.new.key is not None:  # the swap has announced all others
-                    self._progress.emit(path_of(swapped.new.address), "started", swapped.new.os_pid)
+                    self._update.child_updated(
+                        path_of(swapped.new.address), "started", swapped.new.os_pid
+                    )
 
         if first.is_failing:
             yield from self._start_failing(rollout, first)
@@ -466,7 +489,7 @@ class CodeChange:
         path = path_of(member.address)
         switch = rollout.switch_at(member.address)
         rollout.advance(member.address)
-        self._progress.enter(path, "starting")
+        self._update.work_on(path, "starting")
         request = e.ReplaceChild(path[-1], run=switch.new if switch else None, if_failed="resume")
         answer = yield from self.replacer.start(path, request)
         if isinstance(answer, Failure):
@@ -492,6 +515,7 @@ class CodeChange:
     def swap_back(self, rollout: Rollout) -> Steps[list[str]]:
         """Gives the old code to all that have the new code. Returns the problems with that."""
         rollout.revert()  # first, so that a crash during the undo also starts the old code
+        self._trial.is_undoing = True
         self.summary.report(step="undoing")
         problems: list[str] = []
 
@@ -504,14 +528,18 @@ class CodeChange:
 
         def was_replaced(address: str) -> bool:
             process = self._supervisors.child(address).process
+            # The child is down, still has its process from before the trial, or is in no release.
             if process is None or process.serial in self._older or process.release is None:
                 return False
             return rollout.covers(address) and rollout.changes(address)
 
         def is_due(pair: Outdated) -> bool:
-            # Members that were not reached may work as they are, and could lose their state.
-            both = was_replaced(pair.address) and was_replaced(pair.sibling)
-            return _follows_now(rollout, pair) or (both and not pair.is_earlier)
+            # The undo goes backwards, so a later member gets its old code before its sibling does,
+            # and must restart once more. Members that were not reached may work as they are, and
+            # could lose their state.
+            were_both_replaced = was_replaced(pair.address) and was_replaced(pair.sibling)
+            is_out_of_order = were_both_replaced and not pair.is_earlier
+            return _follows_now(rollout, pair) or is_out_of_order
 
         for _ in range(PASSES_MAX):
             problems += yield from self._restart_each(remaining()[::-1])
@@ -542,28 +570,45 @@ class CodeChange:
                     problems.append(str(error))
         return problems
 
-    def outcome(self, problems: Sequence[str]) -> str:
-        """Describes the node after an undo."""
+    def error_after_undo(self, cause: UpdateAborted, problems: Sequence[str]) -> UpdateAborted:
+        """Returns the error that ends the update. `problems` are those of the undo."""
         root = self._supervisors.root
-        table = self.releases.table
-        if root is None or root.is_stopping:
-            return f"the release is still {table.current.name}"
+        if root is None or root.is_stopping:  # no child is expected to run
+            return _Undone(str(cause), state=cause.state)
         problems = [*problems[:1]]
         if down := list(dict.fromkeys(self._still_down())):
             problems.append(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running")
         if problems:
-            return f"going back failed too: {'; '.join(problems)}; see `otp status`"
-        if self.next_step.text(has_failed=True):  # a child is down or still starting
+            outcome = f"going back failed too: {'; '.join(problems)}; see `otp status`"
+            return UpdateAborted(f"{cause}; {outcome}", state=cause.state)
+        return _Undone(str(cause), state=cause.state)
+
+    def _outcome(self) -> str:
+        """Describes the node after an undo that has met no problem."""
+        table = self.releases.table
+        if not self._everything_runs():
             return f"the release is still {table.current.name}"
         if table.is_mixed:
             return "everything runs its previous code again"
         return f"everything runs {table.current.name} again"
+
+    def _everything_runs(self) -> bool:
+        root = self._supervisors.root
+        if root is None or root.is_stopping:
+            return False
+        # These are the rules of `otp status`. A child in a crash loop may be up for a moment.
+        now = time.time()
+        if any(is_down(row) or is_in_crash_loop(row, now) for row in rows(root)):
+            return False
+        # Nor may this line contradict the advice that follows it, which has rules of its own.
+        return not self.next_step.text(has_failed=True)
 
     def _still_down(self) -> Iterator[str]:
         for address in self.recovery.down():
             yield self._supervisors.display_path(path_of(address))
         for path in self.replacer.not_restored:  # these include keys and dynamic children
             process = self._supervisors.process_at(path)
+            # Its supervisor has kept trying, and may have succeeded by now.
             if process is None or not serves(process):
                 yield self._supervisors.display_path(path)
 
@@ -575,7 +620,9 @@ def _follows_now(rollout: Rollout, pair: Outdated) -> bool:
 
 def _is_stale(rollout: Rollout, member: Member) -> bool:
     if (process := member.process) is None:
+        # Without a process, only a child in a crash loop gets a turn, and only one.
         return member.is_failing and rollout.is_pending(member.address)
+    # It has imported files from the disk that differ from its release.
     if process.has_unsaved_code:
         return True
     return not rollout.is_new(member.address, process.release, process.declared)

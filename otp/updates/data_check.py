@@ -44,6 +44,7 @@ def receivers_in(tree: WireSupervisor) -> dict[str, Receiver]:
                 found[path] = Receiver(path, None)
                 continue
             spec = child.children[0] if child.per_key else member_of(child)
+        # Only actors take calls. The parts of a durable child are reached through that child.
         if isinstance(spec, WireChild) and spec.kind == "server" and not above.durable:
             for address in filter(None, (path, child.name)):
                 found[address] = Receiver(path, spec)

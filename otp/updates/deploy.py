@@ -42,13 +42,12 @@ from functools import partial, reduce
 from msgspec.structs import replace
 
 from otp.core.frames import Failure
-from otp.core.paths import is_in_any
 from otp.core.release import NO_LINK
-from otp.core.requests import Deploy, DeployAction, RestartChild, WhyLeft
-from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
+from otp.core.requests import Deploy, RestartChild
+from otp.core.tree import WireChild, WireSupervisor
 from otp.releases.current_link import link_problem, move_link
 from otp.releases.remembered import Unusable
-from otp.releases.table import Release, is_task
+from otp.releases.table import Release
 from otp.spec.diff import (
     Add,
     AnyChange,
@@ -58,7 +57,6 @@ from otp.spec.diff import (
     Template,
     apply,
     is_awaited,
-    is_job,
     notes_on_removed_singletons,
     plan,
     spec_at,
@@ -72,26 +70,24 @@ from otp.updates.deploy_plan import (
     DeployPlan,
     TreeHistory,
     address_of,
-    is_migration,
     is_one_child,
     leaves,
     path_of,
     plan_deploy,
 )
+from otp.updates.deploy_report import DeployReport
 from otp.updates.durable import DurableSteps
-from otp.updates.members import Member, members
 from otp.updates.migrations import MigrationWatch, await_run, holding_migrations, skip_failing
 from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
 from otp.updates.shard_guard import replaced_by
-from otp.updates.singletons import standbys, without_keys
+from otp.updates.singletons import without_keys
 from otp.updates.steps import Steps, UpdateAborted, aborting
 from otp.updates.update import Update
 
 REMEMBER_SECONDS_MAX = 10.0
 """How long an update waits for the file of the remembered releases. It then goes on with a note."""
-_ACTIONS: dict[type, DeployAction] = {Add: "add", Replace: "reload", Remove: "remove"}
 
 
 class Deployer:
@@ -104,13 +100,14 @@ class Deployer:
         self, update: Update, code: CodeChange, durable: DurableSteps, migrations: MigrationWatch
     ) -> None:
         self._update = update
-        self._progress = update.progress
+        self._trial = update.trial
         self._supervisors = update.supervisors
         self._code = code
         self._releases = code.releases
         self._replacer = code.replacer
         self._summary = code.summary
         self._note = code.inputs.note
+        self._report = DeployReport(update, code)
         self._durable = durable
         self._memory = code.releases.memory
         self._migrations = migrations
@@ -126,6 +123,7 @@ class Deployer:
         table = self._releases.table
         folder = request.folder and os.path.realpath(request.folder)
         self._code.next_step.folder = folder
+        # The request names another folder, but this node has no release link to move there.
         if folder not in ("", table.current.code.folder) and not self._releases.link:
             raise UpdateAborted(f"{NO_LINK}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
@@ -150,6 +148,7 @@ class Deployer:
             changes = replace(changes, migrations=migrations)
 
         def record() -> None:
+            # Code and tree are the same, so there is no step to roll back. Only the pins go.
             if new is table.current and not plan(before, tree):
                 table.pins = {}
             else:
@@ -167,8 +166,8 @@ class Deployer:
                 yield from self._roll_back(history)
         except UpdateAborted as error:
             # A rollback never skips a release, so repeating it would fail in the same way.
-            has_tried = self._summary.info.step and not self._releases.table.is_mixed
-            has_failed = error.state == "failed" and not self._summary.info.committed
+            has_tried = self._code.has_begun_loading and not self._releases.table.is_mixed
+            has_failed = error.state == "failed" and not self._trial.is_committed
             if has_tried and has_failed and (advice := self._memory.further_back()):
                 self._note(advice)
             raise
@@ -177,6 +176,7 @@ class Deployer:
         table = self._releases.table
         now = expanded(self._supervisors.tree)
         is_partial = table.is_mixed
+        # No release is in memory to go back to, but an earlier run of the node may have had one.
         if not (is_partial or table.history):
             return (yield from self._roll_back_to_remembered(now, history))
         new = table.current if is_partial else table.history[-1]
@@ -220,7 +220,7 @@ class Deployer:
         self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]
     ) -> Steps[None]:
         """Takes all steps after saving. `record` makes the release the current one."""
-        if self._summary.info.dry_run:
+        if self._update.is_dry_run:
             return (yield from self._take_steps(new, tree, changes, record))
         aborted = None
         with self._migrations.deploying():
@@ -245,6 +245,7 @@ class Deployer:
         yield from self._code.import_release(new, tree)
         upgrading = yield from self._durable.check(new, tree)
         changes = changes.postponing(upgrading)
+        # Find out now whether the link can move, and not after all processes are replaced.
         if releases.link and (problem := link_problem(releases.link, new.code.folder)):
             raise UpdateAborted(f"{problem}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
@@ -252,19 +253,21 @@ class Deployer:
             releases.table, new, scope=("",), specs=changes.specs, leaving=changes.leaving
         )
         self._code.groups.expect(tree)
-        self._list_all(rollout, changes)
+        self._report.list_all(rollout, changes)
         self._durable.announce_upgrades(upgrading)
-        is_same = new is releases.table.current and not releases.table.is_mixed
-        self._summary.report(
-            is_unchanged=is_same and not (plan(before, tree) or self._code.stale(rollout))
+        is_same_code = new is releases.table.current and not releases.table.is_mixed
+        # Even with the same code and tree, a process may have imported other files.
+        self._code.is_unchanged = is_same_code and not (
+            plan(before, tree) or self._code.stale(rollout)
         )
+        self._summary.report(is_unchanged=self._code.is_unchanged)
         yield from self._check_shards(rollout, changes, upgrading)
         idle = without_keys(self._supervisors)  # now, since the deploy itself may stop keys
-        if self._summary.info.dry_run:
-            self._note_programs(changes)
-            self._note_untested(idle)
+        if self._update.is_dry_run:
+            self._report.note_programs(changes)
+            self._report.note_untested(idle)
             for change in changes.later:
-                self._note_migration(change, "would run")
+                self._report.note_migration(change, "would run")
             return
         self._supervisors.declare(before)
         with self._code.watching(rollout):
@@ -273,10 +276,11 @@ class Deployer:
                     yield from self._try_out(rollout, changes, tree)
                     warning = yield from self._move_link(new)
             except UpdateAborted as error:
-                self._code.has_passed = False  # it is set before the link moves, which may fail
-                outcome = yield from self._undo(rollout, before)
-                raise UpdateAborted(f"{error}; {outcome}", state=error.state) from None
+                self._trial.has_passed = False  # it is set before the link moves, which may fail
+                problems = yield from self._undo(rollout, before)
+                raise self._code.error_after_undo(error, problems) from None
             # The link has moved, so the outcome must say so even if the next report fails.
+            self._trial.is_committed = True
             self._summary.info = replace(self._summary.info, committed=True)
             self._summary.report(step="reloading")
             self._summary.warn(warning)
@@ -286,7 +290,7 @@ class Deployer:
             self._memory.commit()
             rollout.hold_back()
             self._durable.commit_upgrades(upgrading, new)
-            self._note_programs(changes)
+            self._report.note_programs(changes)
             switched = [switch.change for switch in changes.specs.values()]
             yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
         try:
@@ -295,17 +299,20 @@ class Deployer:
                 self._summary.report(step="reloading")
                 yield from self._reload_rest(tree, new)
         except UpdateAborted as error:
-            self._note_unapplied(tree)
+            self._report.note_unapplied(tree)
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
             raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
-        self._note_untested(idle)
+        self._report.note_untested(idle)
+        # This is `--no-migrate`. A rollback runs no migration either, but never skips one.
         if self._update.kind == "deploy" and not self._migrates:
             yield from self._skip_migrations(new)
 
     def _skip_migrations(self, new: Release) -> Steps[None]:
+        self._update.is_migrating = True
         self._summary.report(step="migrating")
         for path in (yield from skip_failing(self._update, self._releases)):
             self._note(f"skipped {path}; the children that waited start now")
+            self._update.is_migrating = False
             self._summary.report(step="reloading")
             self._code.next_step.has_skipped = True
             yield from self._code.next_step.await_starts()  # they may have migrations of their own
@@ -332,11 +339,14 @@ class Deployer:
     def _require_skippable(self, changes: DeployPlan) -> None:
         """A supervisor that starts afresh runs its migrations, as it does at a boot."""
         for change in (*changes.added, *changes.rebuilt, *changes.later):
+            # Only a new or rebuilt supervisor matters: a single migration can be left unstarted.
             if not isinstance(change, Add | Replace) or isinstance(change.spec, WireChild):
                 continue
+            # It contains a migration that would start with it.
             if any(is_awaited(spec) and spec.autostart for spec in leaves(change.spec)):
+                row = self._report.rows([change])
                 raise UpdateAborted(
-                    f"--no-migrate cannot skip the migration in {self._rows([change])}, since that "
+                    f"--no-migrate cannot skip the migration in {row}, since that "
                     f"supervisor is new or restarts; take it out of the tree for now; {UNCHANGED}"
                 )
 
@@ -348,6 +358,7 @@ class Deployer:
         except ValueError as error:
             raise UpdateAborted(f"{error}; {UNCHANGED}") from None
         for change in changes.later:
+            # A dynamic supervisor gets a template to which its running children cannot be swapped.
             if isinstance(change, Template) and address_of(change) in changes.leaving:
                 above = self._supervisors.supervisor_at(change.supervisor)
                 if above is not None and above.entries():
@@ -370,12 +381,14 @@ class Deployer:
         """Takes steps 6 to 8, which run the new code before the commit."""
         postponed = []
         for address, spec in changes.migrations.items():
-            self._code.check_trial()
+            self._update.check_trial()
             self._require_turn(address)
+            # The migration cannot run now, since a supervisor above it has yet to get its turn.
             if self._releases.includes(spec) and self._has_waiting_supervisor(address):
                 yield from self._postpone_migration(rollout, address)
                 postponed.append(address)
-            elif self._may_start(address):
+            elif self._supervisors.child(address).is_enabled:
+                self._update.is_migrating = True
                 self._summary.report(step="migrating")
                 self._memory.migration_begins(address, rollout.new)
                 yield from self._remember()  # the node may be killed while the migration runs
@@ -383,8 +396,10 @@ class Deployer:
                 self._memory.migration_passed(address, rollout.new)
                 yield from self._code.inputs.after_migration(rollout.new)
             elif (child := self._supervisors.child(address)).parent and not child.is_kept_stopped:
-                path = self._row(path_of(address))
+                # A plain `otp stop` may have been forgotten. One with `--keep` needs no reminder.
+                path = self._report.row(path_of(address))
                 self._note(f"{path} is stopped, and did not run; use `otp start {path}`")
+        self._update.is_migrating = False
         for added in changes.added:
             self._summary.report(step="adding")
             yield from self._start_new(rollout, added)
@@ -393,15 +408,13 @@ class Deployer:
             yield from self._start_new(rollout, rebuilt)
         yield from self._code.shared_trial(rollout, tree)
 
-    def _may_start(self, address: str) -> bool:
-        return self._supervisors.child(address).is_enabled
-
     def _require_turn(self, address: str) -> None:
         """A migration may need the siblings before it, such as a database."""
         child = self._supervisors.child(address)
         if child.is_enabled and child.waits_for_sibling:
+            row = self._report.row(path_of(address))
             raise UpdateAborted(
-                f"{self._row(path_of(address))} waits for a sibling that has not started; if this "
+                f"{row} waits for a sibling that has not started; if this "
                 "release repairs it, use `otp deploy --no-migrate`, then `otp deploy --migrate`"
             )
 
@@ -415,8 +428,9 @@ class Deployer:
         self._memory.migration_begins(address, rollout.new)
         yield from self._remember()
         rollout.advance(address)
+        row = self._report.row(path_of(address))
         self._note(
-            f"{self._row(path_of(address))} could not run first, since its supervisor was waiting "
+            f"{row} could not run first, since its supervisor was waiting "
             "for a sibling; it runs when that supervisor starts, so check `otp status`"
         )
 
@@ -425,8 +439,9 @@ class Deployer:
         id = path[-1]
         display_path = self._supervisors.display_path(path)
         yield from await_run(self._update, path, TURN_SECONDS_MAX)
-        self._code.check_trial()
+        self._update.check_trial()
         child = self._supervisors.child(path)
+        # After the wait, its supervisor is gone, it still runs, or a sibling now holds it up.
         if child.parent is None or child.process or child.waits_for_sibling:
             raise UpdateAborted(
                 f"{display_path} has not finished its previous run; see `otp status`"
@@ -435,13 +450,13 @@ class Deployer:
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
         had_finished = child.has_finished
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
-        self._progress.enter(path, "starting")
+        self._update.work_on(path, "starting")
         with self._releases.override_release(run, new):
             request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
             answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):
-            self._progress.emit(path, "finished")
-            self._summary.count(self._row(path), "migrate")
+            self._update.child_updated(path, "finished")
+            self._summary.count(self._report.row(path), "migrate")
             return
         self._update.check_may_start(path)
         if error_word(answer) != "start_failed":
@@ -457,7 +472,7 @@ class Deployer:
         )
 
     def _start_new(self, rollout: Rollout, change: Add | Replace) -> Steps[None]:
-        self._code.check_trial()
+        self._update.check_trial()
         if self._migrates:
             steps = self._reloader.apply(change)
         else:
@@ -468,20 +483,23 @@ class Deployer:
             with aborting():
                 yield from self._code.introduce(rollout, change, steps)
         except UpdateAborted:
+            # The rebuild has failed before its spec was declared, so the old child stays.
             if isinstance(change, Replace) and self._supervisors.tree == before:
                 rollout.withdraw(address_of(change))  # the undo only sees changes of the tree
             raise
-        self._count_change(change)
+        self._report.count_change(change)
 
     def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
         """Holds a rebuilt child's messages. Unlike a reload, a deploy must not fail its calls."""
         group = self._supervisors.supervisor_at(path)
+        # Replicas, keys and shards share an address, so the hold is for their whole group.
         if group is not None and is_one_child(group.spec):
             return self._replacer.drainer.holding_group(group, steps)
         return self._replacer.drainer.holding_worker(path, steps, mode="deploy")
 
     def _apply_without_migration(self, reloader: Reloader, change: AnyChange) -> Steps[None]:
         """Applies a change but runs no migration, since going back restores code, not data."""
+        # Only a migration that is added or replaced needs care: it is declared, but not started.
         if not (isinstance(change, Add | Replace) and is_awaited(change.spec)):
             return (yield from reloader.apply(change))
         if self._supervisors.process_at(path := path_of(address_of(change))) is not None:
@@ -492,12 +510,12 @@ class Deployer:
     def _move_link(self, new: Release) -> Steps[str]:
         """Commits the deploy, so a new node would start the new release. Returns any warning."""
         problem = yield from self._code.folders.sync(new)
-        self._code.check_trial()
+        self._update.check_trial()
         if problem:
             raise UpdateAborted(problem)
         self._memory.prepare(new, back=self._update.kind == "rollback", migrates=self._migrates)
         yield from self._remember()
-        self._code.check_trial()
+        self._update.check_trial()
 
         link = self._releases.link
         warnings: list[str] = []
@@ -510,18 +528,20 @@ class Deployer:
             return ""
 
         # Only the disk decides from here on: a crash or a cancellation is too late.
-        self._code.has_passed = True
+        self._trial.has_passed = True
+        # The link moves in a thread, since the disk may be slow. A deploy in place has no link.
         if link and (problem := (yield lambda resume: self._releases.in_thread(move, resume))):
             raise UpdateAborted(problem)
         return "".join(warnings)
 
     # ------------------------------------------------------------ the undo
 
-    def _undo(self, rollout: Rollout, before: WireSupervisor) -> Steps[str]:
-        """Undoes a deploy before its commit. Returns the state of the node, in words."""
-        failed = self._progress.info.child
+    def _undo(self, rollout: Rollout, before: WireSupervisor) -> Steps[list[str]]:
+        """Undoes a deploy before its commit. Returns the problems with that."""
+        failed = self._update.current_child
         rollout.revert()
-        self._replacer.abort_deploy = None
+        self._trial.is_undoing = True
+        self._update.is_migrating = False
         self._summary.report(step="undoing")
         changes = plan(self._supervisors.tree, before)
         # New workers may need an added child, so it normally goes last. In a group restart,
@@ -533,13 +553,9 @@ class Deployer:
         rollout.withdraw_all()
         yield from self._adopt(before, changes)
         yield from self._code.recovery.wait()
-        for row in self._summary.info.children:
-            if row.action == "migrate" and row.done:
-                self._summary.warn(
-                    f"{row.path} has run for {rollout.new.name}, and its changes remain"
-                )
-        self._progress.set(child=failed)  # the command shows its output
-        return self._code.outcome(problems)
+        self._report.note_lasting_migrations(rollout.new)
+        self._update.blame(failed)
+        return problems
 
     def _restarts_in_group(self, path: Path) -> bool:
         above = (spec_at(self._supervisors.tree, path[:n]) for n in range(len(path) + 1))
@@ -562,10 +578,12 @@ class Deployer:
             # The next attempt of a removed child would have started its siblings too.
             for spec in above.specs:
                 child = above.child(spec.id)
+                # Its supervisor starts it anyway, or no sibling has held it up.
                 if child.is_queued or not child.waits_for_sibling:
                     continue
                 display_path, address = above.path_of(spec.id), above.address_of(spec.id)
                 answer = yield from self._update.ask(path_of(address), RestartChild(spec.id))
+                # Other refusals, such as that it runs by now, are no problem of the undo.
                 if isinstance(answer, Failure) and error_word(answer) == "start_failed":
                     problems.append(f"{display_path} did not start: {start_problem(answer)}")
         return problems
@@ -584,6 +602,7 @@ class Deployer:
         for path in sorted(paths, key=len):
             spec = spec_at(tree, path)
             answer = yield from self._update.ask((*path, ""), e.Amend(spec))
+            # A supervisor that has refused the spec, or has exited meanwhile, does not have it.
             if (
                 not isinstance(answer, Failure)
                 and (supervisor := self._supervisors.supervisor_at(path)) is not None
@@ -595,121 +614,5 @@ class Deployer:
             yield from self._final_reloader.apply(change)
             if isinstance(change, Remove | Replace | Template):
                 self._releases.table.pin(address_of(change), new)  # its old code is gone
-            self._count_change(change)
-            self._note_migration(change, "ran")
-
-    # ------------------------------------------------------------ children outside the release
-
-    def _note_migration(self, change: AnyChange, verb: str) -> None:
-        """Says so if a change after the commit runs a migration, as it does in a reload."""
-        if not (isinstance(change, Replace) and isinstance(change.spec, WireChild)):
-            return
-        child = self._supervisors.child(address_of(change))
-        above = child.parent
-        if above and is_migration(change.spec, above.spec) and not child.is_kept_stopped:
-            self._note(
-                f"{self._rows([change])} {verb} after the switch to the new code, because its "
-                "fields or variables have changed; with --migrate, it runs first"
-            )
-
-    def _note_programs(self, changes: DeployPlan) -> None:
-        """Names the programs that a rollback in place starts, since they get the newest files."""
-        if self._update.kind != "rollback" or self._releases.link:
-            return
-        started = [
-            change
-            for change in (*changes.added, *changes.rebuilt, *changes.later)
-            if isinstance(change, Add | Replace)
-            and any(spec.kind == "program" and not is_job(spec) for spec in leaves(change.spec))
-        ]
-        if started:
-            self._note(
-                "programs cannot be rolled back without release folders, so these start from the "
-                f"files on disk: {self._rows(started)}; restore the files, then use `otp restart`"
-            )
-
-    def _note_untested(self, idle: list[str]) -> None:
-        """Names the singletons on standby, and those of `idle` that still have no running key."""
-        if self._summary.info.is_unchanged:
-            return
-        if addresses := [at for at in without_keys(self._supervisors) if at in idle]:
-            paths = self._supervisors.listed(addresses)
-            self._note(
-                f"not tested, since no key is running on this node: {paths}; keys get the "
-                "changes when they start here"
-            )
-        if addresses := standbys(self._supervisors):
-            paths = self._supervisors.listed(addresses)
-            self._note(
-                f"not tested, since this node is a standby: {paths}; each gets its changes if it "
-                "moves here, and `otp status --cluster` shows where it runs"
-            )
-
-    def _note_unapplied(self, tree: WireSupervisor) -> None:
-        remaining = plan(self._supervisors.tree, tree)
-        if rows := self._rows(change for change in remaining if isinstance(change, Replace)):
-            self._note(f"the changed fields or variables were not applied to {rows}")
-
-    # ------------------------------------------------------------ the plan, as it is shown
-
-    def _list_all(self, rollout: Rollout, changes: DeployPlan) -> None:
-        for address in filter(self._may_start, changes.migrations):
-            self._summary.plan(self._row(path_of(address)), "migrate")
-        self._list_changes(changes.added)
-        stale = self._code.stale(rollout)
-        self._summary.expect(member.display_path for member in stale)
-        rest = [*changes.rebuilt, *changes.later]
-        self._list_changes(rest)
-        for path in (path_of(address_of(change)) for change in changes.rebuilt):
-            if self._supervisors.supervisor_at(path) or self._supervisors.process_at(path):
-                display_path = self._supervisors.display_path(path)
-                self._summary.warn(
-                    f"{display_path} changes too much for a hand-over: it restarts as a whole"
-                )
-        changed = [address_of(change) for change in rest if type(change) in _ACTIONS]
-        replaced = {member.address for member in stale} | changes.migrations.keys()
-        rebuilt = [address_of(change) for change in rest if isinstance(change, Replace)]
-        replaced.update(self._code.groups.plan({*replaced, *rebuilt}, leaving=changed))
-        for member in members(self._supervisors.root):
-            is_left = member.address not in replaced and not is_in_any(member.address, changed)
-            if is_left and (why := self._why_left(rollout, member)):
-                self._summary.plan(member.display_path, "leave", why)
-                if why == "program" and is_migration(member.spec, member.supervisor.spec):
-                    skipped = (*self._summary.info.not_migrated, member.display_path)
-                    self._summary.report(not_migrated=tuple(dict.fromkeys(skipped)))
-
-    def _why_left(self, rollout: Rollout, member: Member) -> WhyLeft:
-        """Returns why a child keeps its process, or "" if that is not worth a mention."""
-        spec = member.spec
-        above = member.supervisor.spec
-        if self._releases.includes(spec):
-            if not rollout.changes(member.address) or is_task(spec):
-                return ""
-            if member.runs_once:
-                return "job" if member.process else ""
-            return "" if member.process else "down"
-        if spec.kind == "program":
-            is_in_use = is_migration(spec, above) or (member.process and not spec.schedule)
-            return "program" if is_in_use and not self._releases.link else ""
-        return "" if above.durable and spec.id in (FRONT, RECORDS) else "script"
-
-    def _list_changes(self, changes: Sequence[AnyChange]) -> None:
-        for change in changes:
-            if action := _ACTIONS.get(type(change)):
-                self._summary.plan(self._rows([change]), action)
-
-    def _count_change(self, change: AnyChange) -> None:
-        if action := _ACTIONS.get(type(change)):
-            self._summary.count(self._rows([change]), action)
-
-    def _rows(self, changes: Iterable[AnyChange]) -> str:
-        rows = (self._row(path_of(address_of(change))) for change in changes)
-        return ", ".join(dict.fromkeys(rows))
-
-    def _row(self, path: Path) -> str:
-        above = self._supervisors.supervisor_at(path[:-1])
-        return (
-            above.path
-            if above and is_one_child(above.spec)
-            else self._supervisors.display_path(path)
-        )
+            self._report.count_change(change)
+            self._report.note_migration(change, "ran")

@@ -105,6 +105,7 @@ def plan_deploy(
                 result.leaving.append(address_of(change))
     started_anyway = {*map(address_of, result.added), *map(address_of, result.rebuilt)}
     for address, spec, above in walk(new):
+        # A migration in an added or rebuilt child runs when that child starts, and not twice.
         if (
             isinstance(spec, WireChild)
             and is_migration(spec, above)
@@ -120,6 +121,7 @@ def _sort_changed(
 ) -> None:
     new = change.spec
     address = address_of(change)
+    # One process of the release follows another of the same shape, so they can be swapped.
     if (
         isinstance(old, WireChild)
         and isinstance(new, WireChild)
@@ -129,8 +131,10 @@ def _sort_changed(
     ):
         result.specs[address] = SpecSwitch(old, new, change)
         return
+    # No swap is possible, so the old child keeps its code until it is replaced.
     if any(map(includes, leaves(old))):
         result.leaving.append(address)
+    # A successor that runs the release's code must be on trial. All else can wait.
     if isinstance(change, Replace) and any(map(includes, leaves(new))):
         result.rebuilt.append(change)
     else:
@@ -197,6 +201,7 @@ def _restored(
     deployed_sizes = _group_sizes(deployed)
     earlier_sizes = _group_sizes(before)
     for address, size in _group_sizes(now).items():
+        # The group exists in all three trees, and somebody has scaled it since the deploy.
         if address in earlier_sizes and size != deployed_sizes.get(address, size):
             before = scaled(before, path_of(address), size)
     return before
@@ -250,6 +255,7 @@ def stable_seconds(tree: WireSupervisor, address: str, spec: WireChild, default:
     """Returns the `stable_for` of a child, or else that of its nearest supervisor in this tree."""
     chain: list[WireSpec] = [tree]
     for id in path_of(address)[:-1]:
+        # Below a dynamic supervisor, the id is only a label, and the template is the spec.
         inner = [child for child in tree.children if child.id == id or is_dynamic(tree)]
         if not inner or not isinstance(inner[0], WireSupervisor):
             break  # a request has added it

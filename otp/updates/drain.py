@@ -43,6 +43,7 @@ class Drainer:
         assert place is not None
 
         def is_successor(process: ChildProcess) -> bool:
+            # The process belongs to another child, or to another key.
             if process.address != old.address or process.key != old.key:
                 return False
             is_same_slot = self._supervisors.place_of(process) == place
@@ -85,6 +86,7 @@ class Drainer:
         """Waits until the old process reaches the stage `goal`. Returns False if it is late."""
 
         def is_done() -> bool:
+            # A process that has exited or is stopping will drain no further.
             return (
                 replacement.stage >= goal or replacement.has_exited or not serves(replacement.old)
             )
@@ -117,11 +119,13 @@ class Drainer:
         """Drains a worker, and holds its messages while the steps restart it."""
         old = self._supervisors.process_at(path)
         supervisor = self._supervisors.supervisor_at(path[:-1])
+        # Only an actor that is serving has calls to finish and messages to hold.
         if not (old and supervisor and serves(old) and has_messages(old, supervisor)):
             return (yield from steps)
         switchover = self._update.switchover
 
         def release_early() -> None:  # a worker may need messages to pass its `ready` probe
+            # The successor waits for its probe. In a pool, the other members take the messages.
             if (
                 replacement.new is not None
                 and replacement.new.starts_in_background

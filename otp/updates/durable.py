@@ -59,8 +59,11 @@ class DurableSteps:
             specs = {address: spec for address, spec, _ in walk(tree)}
             for address, _, _ in walk(self._supervisors.tree):
                 spec = specs.get(address)
-                if senders.pop(address, None) and isinstance(spec, WireSupervisor) and spec.durable:
+                was_sender = senders.pop(address, None) is not None
+                # A declared sender is checked with its new spec, and only if it stays durable.
+                if was_sender and isinstance(spec, WireSupervisor) and spec.durable:
                     senders[address] = spec
+            # Only durable children save calls, and only a changed receiver can break them.
             if not (senders and (receivers := self._changed_receivers(new, tree))):
                 return
             self._summary.report(step="checking")
@@ -86,6 +89,7 @@ class DurableSteps:
                 changed[address] = None
             elif spec is not None:
                 has_new_code = self._releases.release_for(spec, at) not in (None, new)
+                # The receiver gets other code or another spec, or is new at this address.
                 if has_new_code or before.get(address) != after[address]:
                     changed[address] = spec
         return changed
@@ -99,12 +103,17 @@ class DurableSteps:
         added = {group.address: group.spec for group in running if group.address not in declared}
         before = {**declared, **added}
         for address, child in {**added, **{at: spec for at, spec, _ in walk(tree)}}.items():
+            # Only a durable child that exists already can have data to check.
             if not (isinstance(child, WireSupervisor) and child.durable and address in before):
                 continue
             shards = shards_of(child)
             releases = {self._releases.release_for(spec, f"{address}/{spec.id}") for spec in shards}
-            changes = None not in releases and (releases != {new} or child != before[address])
-            if changes and any(overlap(path_of(address), path) for path in self._update.paths):
+            if None in releases:  # its class is in no release, so the update gives it no other code
+                continue
+            gets_other_code = releases != {new}
+            gets_other_spec = child != before[address]
+            is_in_update = any(overlap(path_of(address), path) for path in self._update.paths)
+            if is_in_update and (gets_other_code or gets_other_spec):
                 yield address, child
 
     def _check_child(self, address: str, child: WireSupervisor, new: Release) -> Steps[bool]:
@@ -126,7 +135,7 @@ class DurableSteps:
                 new,
                 reads_data=has_data and not self._skip_data_check,
                 overrides=has_data and self._skip_data_check,
-                is_dry_run=self._summary.info.dry_run,
+                is_dry_run=self._update.is_dry_run,
             )
             verdict: Verdict | str = yield from self._code.await_result(start)
         if isinstance(verdict, str):
@@ -147,6 +156,7 @@ class DurableSteps:
         after = os.path.realpath(moved(new.dir, link, folder) if link else new.dir)
         if before == after:
             return True
+        # The data folder is inside the release folder, so each release would get an empty one.
         if link and after.startswith(f"{folder}/") and not self._skip_data_check:
             raise UpdateAborted(
                 f"{display_path} would leave its data behind in {before}; stop the node, "

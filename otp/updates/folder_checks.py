@@ -43,6 +43,7 @@ class FolderChecks:
     def check_imports(self, new: Release) -> Steps[str]:
         """Checks that the saved sources belong to the release's own folder."""
         has_run = self._update.kind == "rollback" or new is self._releases.table.current
+        # A release that has run here is not refused now. In place, there is no wrong folder.
         if has_run or not self._releases.link:
             return ""
         folders = self._folders(new)
@@ -52,11 +53,13 @@ class FolderChecks:
         self, new: Release, on_trial: Sequence[Member], *, trial_seconds: float
     ) -> Steps[str]:
         """Checks where the new processes run, since a script can override their specs."""
+        # There is no new process, or no other release folder from which one could run.
         if not (on_trial and self._releases.link):
             return ""
         specs = (member.process.spec for member in on_trial if member.process)
         checks = (spec.health for spec in specs if spec.kind == "program")
         rest = SCRIPT_SECONDS - trial_seconds
+        # After a very short trial, a program without `ready` may still be in its start script.
         if rest > 0 and not all(health and health.ready for health in checks):
             yield from self._update.until(lambda: bool(self._update.cancelled_by), rest)
         folders = self._folders(new)
@@ -88,10 +91,12 @@ class FolderChecks:
             return None
 
         error = yield from self._in_thread(sync, SYNC_SECONDS_MAX)
+        # The caller reports a cancellation, which has only cut the wait short.
         if error is None or self._update.cancelled_by:
             return ""
         why = error if isinstance(error, str) else error.strerror
         is_unsupported = isinstance(error, OSError) and error.errno in REFUSALS
+        # This system cannot sync, and the update does not change which files a reboot starts.
         if is_unsupported and not moves_link:
             return ""
         # A full disk must not prevent a rollback. And unless the link moves, a reboot starts these

@@ -55,7 +55,7 @@ class GroupKeeper:
         self._progress = update.progress
         self._supervisors = update.supervisors
         self._replacer = replacer
-        self._is_deploy = update.kind in ("deploy", "rollback")
+        self._is_deploy = update.is_deploy_or_rollback
         self._summary = summary
         self._coming: dict[str, UpdateConfig] = {}
 
@@ -72,11 +72,11 @@ class GroupKeeper:
                 yield from steps
                 yield from self._finish()
         except UpdateAborted as error:
-            failed = self._progress.info.child
+            failed = self._update.current_child
             # A cancelled restart or reload ends after its current process, but a deploy is undone.
             if error.state == "failed" or self._is_deploy:
                 yield from self.restore()
-            self._progress.set(child=failed)  # the command shows its output
+            self._update.blame(failed)
             raise
         finally:
             self._name_outdated()
@@ -122,12 +122,14 @@ class GroupKeeper:
 
     def make_way(self, address: str, is_due: IsDue = follows) -> Steps[None]:
         """Restarts the members whose turn comes before that of a child which restarts next."""
+        # Members only follow if the new tree or the running one sets `update.group`.
         if self._coming or uses_update_group(self._supervisors.tree):
             yield from self._restart_all(self._due(is_due, before=address), can_cancel=True)
 
     def plan(self, restarting: Collection[str], leaving: Collection[str]) -> list[str]:
         """Lists the processes that will restart with these children. Returns their addresses."""
         root = self._snapshot()
+        # The tree has no group, or this kind of update shows no plan.
         if root is None or self._summary is None:
             return []
         planned = [at for at in followers(root, restarting) if not is_in_any(at, leaving)]
@@ -137,6 +139,7 @@ class GroupKeeper:
 
     def _snapshot(self) -> Running | None:
         root = _snapshot_of(self._supervisors)
+        # The tree has no group, or no deploy brings an `update.group` to apply.
         if root is None or not self._coming:
             return root
         return _with_updates(root, self._coming)
@@ -148,6 +151,7 @@ class GroupKeeper:
         for pair in outdated(root, restarting):
             is_new = began[pair.sibling] >= self._update.first_serial
             is_own = is_new and is_in_any(pair.sibling, scope)
+            # This update has restarted the sibling, or is about to.
             if is_own or pair.sibling in restarting:
                 yield pair
 
@@ -157,6 +161,7 @@ class GroupKeeper:
         if root is None:
             return []
         restarting = {before} if before else set()
+        # Each member that restarts may leave further members behind.
         while more := {pair.address for pair in self._own_pairs(root, restarting) if is_due(pair)}:
             restarting |= more
 
@@ -178,6 +183,7 @@ class GroupKeeper:
         """Gives processes a successor with the same code. Only a deploy hands over their state."""
         first = batch[0]
         child = self._supervisors.child(first.address)
+        # Since it was listed, its supervisor has exited or a request has stopped it.
         if child.parent is None or not child.is_enabled:
             return
         display_path = _shown_as(self._supervisors, first.address)
@@ -186,7 +192,8 @@ class GroupKeeper:
 
         def swapped(result: SwapResult) -> None:
             self._warn(result.warning)
-            if self._summary and result.new and self._summary.info.step != "undoing":
+            # The summary counts new processes on the way forward, and not those of an undo.
+            if self._summary and result.new and not self._update.trial.is_undoing:
                 self._summary.count(display_path, "replace", handed_over=result.handed_over)
 
         try:
@@ -238,6 +245,7 @@ def _running_below(supervisor: RunningSupervisor) -> tuple[Running, ...]:
         address = supervisor.address_of(entry.id)
         inner = supervisor.supervisor_of(entry)
         process = supervisor.process_of(entry)
+        # A child that is stopping is left out, since it cannot be left behind.
         if inner is not None and not inner.is_stopping:
             children = _running_below(inner)
             found.append(Running(inner.spec, address, inner.began, child.previous_run, children))
@@ -291,6 +299,7 @@ def _to_restart(supervisors: SupervisorRunner, path: str, pair: Outdated) -> lis
     """Returns the child, and the siblings that its own restart would leave behind."""
     child = supervisors.child(path.partition("/")[2])
     group = child.parent
+    # The group is further up, so a restart of this child leaves no direct sibling behind.
     if group is None or group.spec.strategy not in GROUP_STRATEGIES:
         return [path]
     lasting = [one for one in _running_below(group) if not is_job(one.spec)]
@@ -305,6 +314,7 @@ def _shown_as(supervisors: SupervisorRunner, address: str) -> str:
     above = supervisors.child(address).parent
     assert above is not None, "the process is running"
     spec = above.spec
+    # Dynamic children, keys, shards and replicas go by the name of their supervisor.
     if spec.strategy == "simple_one_for_one" or spec.durable or is_replica_group(spec):
         return above.path
     return supervisors.display_path(tuple(address.split("/")))

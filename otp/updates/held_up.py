@@ -14,6 +14,7 @@ from otp.updates.deploy_plan import is_dynamic
 def held_up_by(child: Child) -> list[str]:
     """Returns the paths of the children that wait for this one, or for a supervisor above it."""
     above = child.parent
+    # A child holds up nobody if it is waiting itself, or has done its work and exited.
     if above is None or _waits(child) or (child.has_finished and not child.is_active):
         return []
     if above.spec.parallel:
@@ -23,6 +24,7 @@ def held_up_by(child: Child) -> list[str]:
     else:
         later = list(dropwhile(lambda spec: spec.id != child.id, above.specs))
     paths = [above.path_of(spec.id) for spec in later if _waits(above.child(spec.id))]
+    # Its supervisor is not ready without it, and so holds up its own later siblings.
     if not above.has_started:
         paths += held_up_by(Child(above.parent, above.spec.id))
     return paths
@@ -41,6 +43,7 @@ def is_starting(root: RunningSupervisor | None) -> bool:
 def stopped_blocker(root: RunningSupervisor | None, link: str) -> str:
     """Names the way past a stopped child, since no supervisor ever ends such a wait."""
     for child, above in lasting_children(root):
+        # A request has stopped this child, its process is gone, and others still wait for it.
         if not (child.is_enabled or child.is_active) and (paths := held_up_by(child)):
             state = f"{above.path_of(child.id)} was stopped, and holds up {', '.join(paths)}"
             return f"{state}; to go on without it, use `{way_past(child, link)}`"
@@ -49,6 +52,7 @@ def stopped_blocker(root: RunningSupervisor | None, link: str) -> str:
 
 def way_past(child: Child, link: str) -> str:
     """Without a release `link`, a deploy would load the files that a rollback has just left."""
+    # With release folders, a deploy can skip a migration. Otherwise, start those that wait.
     if link and child.spec and is_awaited(child.spec):
         return "otp deploy --no-migrate"
     return shlex.join(["otp", "start", *held_up_by(child)])
@@ -60,6 +64,7 @@ def lasting_children(above: RunningSupervisor | None) -> Iterator[tuple[Child, R
         return
     for entry in above.entries():
         child = above.child(entry.id)
+        # `otp stop --keep` turns `autostart` off, but others may still wait for that child.
         if child.is_kept_stopped or (child.spec and child.spec.autostart):
             yield child, above
             yield from lasting_children(above.supervisor_of(entry))

@@ -44,10 +44,12 @@ class InputChecks:
         """
         for member in members(self._supervisors.root):
             process = member.process
+            # A deploy replaces only running processes of a release, and no jobs.
             if process is None or process.release is None or member.runs_once:
                 continue
             declared = _variables(member.spec)
             is_other = _variables(process.spec) != declared
+            # The process has other values than the tree, while the file agrees with the tree again.
             if is_other and self._variables_on_disk(member.spec, process.release) == declared:
                 return True
         return False
@@ -84,8 +86,11 @@ class InputChecks:
         for spec in specs:
             placed = self._releases.with_env_files(spec, release).env_file
             deployed = release.variables.get(_declaration(spec), _variables(spec))
+            # The env file has changed since that release, and the rollback will
+            # read today's values.
             if placed is not None and self._variables_on_disk(spec, release) != deployed:
                 self._not_restored += [file.path for file in placed.files]
+        # No installed package is known to have changed since that release.
         if release.inputs is None or not difference.packages:
             return
         modules = {spec.modules[0] for spec in specs if spec.modules}
@@ -94,6 +99,8 @@ class InputChecks:
             module for module in modules if not is_saved(module, release.inputs, release.code.path)
         }
         for module in sorted(installed):
+            # The app's own code is installed, so the release has no copy: either all of it is, or
+            # this module's package is among the changed ones.
             if installed == modules or module.partition(".")[0].lower() in difference.packages:
                 raise UpdateAborted(
                     f"cannot go back to {release.name}: {module} is part of an installed package, "

@@ -53,6 +53,7 @@ def members(supervisor: RunningSupervisor | None, display_path: str = "") -> Ite
     if supervisor is None:
         return
     current = supervisor.current_spec
+    # Replicas, keys and shards share the row of their outermost such supervisor.
     if not display_path and is_one_child(supervisor.spec):
         display_path = supervisor.path
     for entry in supervisor.entries():

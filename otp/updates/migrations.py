@@ -58,6 +58,7 @@ class MigrationWatch:
             self._settle()
 
     def _exited(self, _: RunningSupervisor, __: int, process: ChildProcess, reason: Reason) -> None:
+        # Only a migration that has ended by itself has passed or failed.
         if not is_awaited(process.spec) or process.stopping:
             return
         if self._is_deploying and process.release is None:
@@ -92,6 +93,7 @@ class MigrationWatch:
     def note(self) -> str:
         """Returns the note for the status and for the end of an update, or ""."""
         memory = self._releases.memory
+        # A deploy has yet to decide which release stays, or no migration has left a doubt.
         if self._is_deploying or not memory.migrated:
             return ""
         addresses = memory.untested(self._addresses())
@@ -110,6 +112,7 @@ class MigrationWatch:
             remedy = f"fix the cause (if the data is newer than the release, {remedy})"
 
         children = map(self._supervisors.child, addresses)
+        # Children are held up now, which is more urgent than the next start of the node.
         if any(_is_failing(child) or held_up_by(child) for child in children):
             condition = "" if failed else "if it fails or is stopped, "
             return (
@@ -140,11 +143,13 @@ def skip_failing(update: Update, releases: ReleaseManager) -> Steps[list[str]]:
     stopped = [
         one.address for one in holding_migrations(update.supervisors) if not one.child.is_enabled
     ]
+    # A stopped migration counts only if children wait for it.
     unfinished = [
         member
         for member in migrations_of(update.supervisors)
         if member.address in stopped or (member.child.is_enabled and not member.child.has_finished)
     ]
+    # Skip only below supervisors that are stuck at a stopped or failing migration.
     blocked = {
         member.supervisor.address
         for member in unfinished
@@ -173,9 +178,10 @@ def _skip(update: Update, member: Member, *, waits: bool) -> Steps[bool]:
     path = path_of(member.address)
     child = partial(update.supervisors.child, path)
     if waits:
-        update.progress.enter(path, "waiting")
+        update.begin_wait(path)
         yield from update.poll(lambda: child().waits_for_sibling, TURN_SECONDS_MAX)
     yield from await_run(update, path, TURN_SECONDS_MAX)
+    # The real migration is still running, or has passed in the meantime.
     if child().process or child().has_finished:
         return False
 
@@ -197,7 +203,7 @@ def await_run(update: Update, path: Path, seconds: float) -> Steps[None]:
         if path_of(process.address) == path:
             process.exit_counts = False  # causes a pause; the next attempt could begin at once
 
-    update.progress.enter(path, "waiting", seconds)
+    update.begin_wait(path, seconds)
     with update.on_exit(exited):
         yield from update.poll(lambda: update.supervisors.process_at(path), seconds)
     update.check_cancelled()  # also if the stop has ended the run since the last look

@@ -47,6 +47,7 @@ class CodeRestarter:
         # A second import of the same code for only some processes would count as mixed releases.
         covers_all = self._covers_all(scope)
         new = yield from self._code.save(tree, reuse="none" if covers_all else "any")
+        # These children have this very release already, so their modules are not run again.
         if new.modules and all(table.at(address) is new for address in scope):
             self._summary.warn(
                 f"the code is still {new.name}, so it was not imported again; to load other files "
@@ -66,19 +67,19 @@ class CodeRestarter:
                     yield from self._code.replace_all(rollout)
                     yield from self._code.shared_trial(rollout, tree)
             except UpdateAborted as error:
-                failed = self._progress.info.child
+                failed = self._update.current_child
                 problems = yield from self._code.swap_back(rollout)
                 yield from self._code.recovery.wait()
-                self._progress.set(child=failed)  # the command shows its output
-                raise UpdateAborted(
-                    f"{error}; {self._code.outcome(problems)}", state=error.state
-                ) from None
+                self._update.blame(failed)
+                raise self._code.error_after_undo(error, problems) from None
             rest = [group for group in groups if not self._is_replaced(rollout, group, upgrading)]
             rollout.advance_all()
         self._durable.commit_upgrades(upgrading, new)
         self._pin_whole_groups(new)
+        # All processes have a fresh import of unchanged code, which replaces the earlier import.
         if covers_all and new.repeats:
             table.supersede(table.known[new.repeats], new)
+        self._update.trial.is_committed = True
         self._summary.report(committed=True)
         yield from self._durable.upgrade(upgrading)
         self._progress.set(changes=self._progress.info.done + sum(map(len, rest)))
@@ -95,12 +96,14 @@ class CodeRestarter:
     def _is_replaced(self, rollout: Rollout, group: Sequence[Path], upgrading: list[str]) -> bool:
         """Whether these children have only new processes, so that they need no further restart."""
         for path in group:
+            # The child is not running, so the ordinary restart has to start it.
             if (
                 self._supervisors.supervisor_at(path) is None
                 and self._supervisors.process_at(path) is None
             ):
                 return False
         scope = ["/".join(path) for path in group]
+        # Upgraded shards get their processes later, and a durable child's helpers need none.
         return all(
             member.process is not None and self._code.is_on_trial(rollout, member.process)
             for member in members(self._supervisors.root)
@@ -116,6 +119,7 @@ class CodeRestarter:
             None, map(self._supervisors.supervisor_at, {path[:-1] for path in self._update.paths})
         ):
             own = (member for member in members(above) if self._releases.includes(member.spec))
+            # The request has named replicas or keys, and now none of their group has other code.
             if is_one_child(above.spec) and all(table.at(member.address) is new for member in own):
                 table.pin(above.address, new)
 
@@ -167,6 +171,7 @@ class CodeReloader:
                 raise UpdateAborted(f"{failure} ({cause})", state=failure.state) from None
 
         def apply_change(change: AnyChange) -> Steps[None]:
+            # Every other change keeps the running release, as in a plain reload.
             if not (isinstance(change, Add) and address_of(change) in added):
                 return (yield from self._reloader.apply(change))
             yield from self._apply_with_code(new, upgrading=(), change=change)
@@ -205,6 +210,7 @@ class CodeReloader:
         specs = leaves(change.spec) if isinstance(change, Add | Replace | Template) else []
         if not any(map(self._releases.includes, specs)):
             return (yield from self._reloader.apply(change))
+        # The `version` of a durable child in this change rises, so there is no way back.
         if any(is_in_any(address, [address_of(change)]) for address in upgrading):
             self._durable.commit_upgrades([address_of(change)], new)
             return (yield from self._reloader.apply(change))
@@ -215,5 +221,6 @@ class CodeReloader:
                 yield from self._code.introduce(rollout, change, self._reloader.apply(change))
             finally:  # however the change has ended, the code must stay with its spec
                 rollout.withdraw_all()
+                # The new spec was declared, and has not been taken back.
                 if self._supervisors.tree != before:
                     self._releases.table.pin(address_of(change), new)

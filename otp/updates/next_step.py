@@ -42,6 +42,7 @@ class NextStep:
     def begin(self) -> None:
         """Records the children that fail with the outgoing release."""
         recently = time.time() - RECOVERED_SECONDS
+        # A child whose process has been up for a while has left its crash loop.
         self._in_loop = {
             above.path_of(child.id)
             for child, above in lasting_children(self._supervisors.root)
@@ -71,11 +72,13 @@ class NextStep:
 
     def _past_outage(self) -> str:
         """Names the child that has ended the update, if the outgoing release fails there too."""
-        path = self._update.info.child
+        path = self._update.current_child
         child = self._supervisors.child(path.partition("/")[2])
         # A new release must never get past its trial by stopping a child that serves.
         goes_back = self._further_back() is not None
-        fails_too = child.parent is None or _is_down(child) or (goes_back and path in self._in_loop)
+        is_down_now = child.parent is None or _is_down(child)  # perhaps with its supervisor
+        fails_too = is_down_now or (goes_back and path in self._in_loop)
+        # Leaving the child out only helps if the release has other children to update.
         if fails_too and (command := self._without(path)):
             return (
                 f"{path} is down with both releases; if the cause is elsewhere, leave it out with "
@@ -93,7 +96,10 @@ class NextStep:
         }
         address = path.partition("/")[2]
         stop = stops.get(address, address)
-        if {is_within(at, stop) for at in stops} != {True, False}:
+        stops_some_code = any(is_within(at, stop) for at in stops)
+        leaves_some_code = any(not is_within(at, stop) for at in stops)
+        # The stop must take a child of the release out, and leave another one to update.
+        if not (stops_some_code and leaves_some_code):
             return ""
         # Anywhere else, it would return at the next restart of a sibling or of its supervisor.
         stays = tree.strategy == "one_for_one" and "/" not in stop
@@ -104,16 +110,19 @@ class NextStep:
             # Each crash in its group runs it again, so no skip or rollback would last.
             is_in_group = member.supervisor.spec.strategy == "one_for_all"
             is_stuck = self.has_skipped or (has_failed and is_in_group)
+            # Skipping the migration is no way out, so prefer the advice about the release.
             if is_stuck and (text := self._past_release(has_failed=has_failed)):
                 return text
 
             child = member.child
             state = f"{member.display_path} holds up {', '.join(held_up_by(child))}"
-            has_waited = self._update.info.phase == "waiting"  # in vain, for the end of this run
+            has_waited = self._update.is_waiting  # in vain, for the end of this run
+            # The run may hang: it has outlasted the update's wait, or has no failure before it.
             if child.process and (has_waited or not child.has_failed_start):
                 return f"a run of {state}; if it hangs, use `otp stop {member.display_path}`"
 
             command = way_past(child, self._releases.link)
+            # Its supervisor is still retrying it. Otherwise, somebody has to start it.
             if child.process or child.is_restarting:
                 return f"{state}; if it keeps failing, use `{command}`"
             return f"{state}; fix the cause and start the migration, or skip it with `{command}`"
@@ -122,20 +131,26 @@ class NextStep:
     def _past_release(self, *, has_failed: bool) -> str:
         further = self._further_back() if has_failed else None
         way_back = deploy_command(further[0]) if further else ""
+        # No attempt to go back has just failed, and there is an earlier release to try.
         if further is None and (self._releases.memory.earlier() or self._releases.table.history):
             way_back = "otp rollback"
 
+        # After a failed attempt to go back, or a skip, a child from a crash loop counts as failing
+        # even if it is up at this moment.
         in_loop = self._in_loop if further is not None or self.has_skipped else ()
         for child, above in lasting_children(self._supervisors.root):
             path = above.path_of(child.id)
+            # It is normal for these to have no process: removed, stopped, or between two runs.
             if not (child.spec and child.is_enabled) or is_job(child.spec) or child.is_recurring:
                 continue
+            # This child gives no cause for advice.
             if not (path in in_loop or _is_down(child)):
                 continue
 
             state = f"{path} keeps failing"
             if migration := self._migration_to_blame(child, above):
                 state = f"the failed {migration} holds up {path}"
+            # Going back only helps a child that gets its code from the release.
             if way_back and any(map(self._releases.includes, leaves(child.spec))):
                 return f"{state}; if it stays so, use `{way_back}`"
             if command := self._without(path):
@@ -150,6 +165,7 @@ class NextStep:
             if not member.child.has_failed_start:
                 continue
             waits = above.path_of(child.id) in held_up_by(member.child)
+            # The child waits for the failing migration, or was stopped for a retry in their group.
             if waits or (was_stopped and member.supervisor is above):
                 return member.display_path
         return ""
@@ -167,6 +183,7 @@ def _past_give_up(root: RunningSupervisor) -> str:
     paths = {one.path for one in root.conditions() if one.kind == "gave_up_for_good"}
     for child, above in lasting_children(root):
         path = above.path_of(child.id)
+        # Since it gave up, nobody has removed it, stopped it on purpose, or started it again.
         if path in paths and child.spec and child.is_enabled and not child.is_active:
             return f"{path} has given up, and stays down until `otp start {path}`"
     return ""

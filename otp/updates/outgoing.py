@@ -67,24 +67,29 @@ class OutgoingCode:
         above = ended.address.rpartition("/")[0]
         if isinstance(ended, RunningSupervisor):
             self._last_exits.pop(above, None)
+            # The update cannot repair the node's own services, or a subtree outside the release.
             if ended.internal or not any(map(self._releases.includes, leaves(ended.spec))):
                 return ""
             self._blame(ended)
         else:
             self._last_exits[above] = ended
+            # Only outgoing code is excused: not a child outside the release, and not the new code.
             if not self._releases.includes(ended.declared) or self._is_new(ended):
                 return ""
 
         # Until the first trial, the restart of a group can only harm a migration in it.
-        deploy = self._update.info.deploy
-        is_migrating = deploy is not None and deploy.step == "migrating"
-        if (self._rollout is None or is_migrating) and not self._has_migration(above):
+        is_migrating = self._update.is_migrating
+        is_outside_trial = self._rollout is None or is_migrating
+        if is_outside_trial and not self._has_migration(above):
             return "with_siblings"
 
         # A single crash follows the strategy, unless that could cut a migration short.
         child = self._supervisors.child(ended.address)
-        if above in self._troubled or child.crashes or is_migrating:
+        is_repeated = above in self._troubled or child.crashes > 0
+        if is_repeated or is_migrating:
             return "alone"
+        # This was the single crash, so the next one below this supervisor restarts alone. A failed
+        # job is no sign of a crash loop.
         if child.spec is not None and not is_job(child.spec):
             self._troubled.add(above)
         return "with_siblings"
@@ -95,6 +100,7 @@ class OutgoingCode:
 
     def _is_new(self, process: ChildProcess) -> bool:
         rollout = self._rollout
+        # No process has new code before the rollout begins.
         if rollout is None or process.serial in self._older:
             return False
         return rollout.has_given(process.address, process.release, process.declared)
@@ -102,6 +108,7 @@ class OutgoingCode:
     def _blame(self, supervisor: RunningSupervisor) -> None:
         """Ends the trial if a supervisor has given up on the new code, which may exit with 0."""
         process = self._last_exits.pop(supervisor.address, None)
+        # The last exit below it, which has made it give up, was one of the new code.
         if process is not None and self._is_new(process):
             self._fail(process, f"exited so often during the trial that {supervisor.path} gave up")
             self._update.wake_soon()
@@ -122,8 +129,11 @@ class OutgoingCode:
         for child, spec in list(inner_supervisors(self._supervisors.root)):
             assert child.parent is not None
             address = child.parent.address_of(child.id)
+            # This supervisor has never exited, or the update changes nothing below it.
             if not (child.last_exit and any(map(changes, self._addresses(address, spec)))):
                 continue
+            # It was waiting for its next attempt, which now begins, or it is in
+            # that attempt already.
             if self._supervisors.end_pause(child) or self._is_starting(address):
                 restarting.append(address)
 
@@ -142,6 +152,7 @@ class OutgoingCode:
 
     def _is_starting(self, address: str) -> bool:
         supervisor = self._supervisors.at(address)
+        # There is nothing to wait for: it is down, is ready, or has had its time once.
         if supervisor is None or supervisor.has_started or supervisor.pid in self._awaited:
             return False
         return not any(member.child.has_failed_start for member in members(supervisor))
@@ -153,6 +164,8 @@ class OutgoingCode:
             for child, spec in inner_supervisors(self._supervisors.root):
                 assert child.parent is not None
                 inner = self._supervisors.at(child.parent.address_of(child.id))
+                # A supervisor that a request has stopped does not come back, so
+                # nobody waits for it.
                 if inner is None or not (inner.is_stopping and child.is_enabled):
                     continue
                 if any(map(self._releases.includes, leaves(spec))):

@@ -64,11 +64,13 @@ def replace_policy(
     """Returns the rules for giving a child a process with the spec `new`, which has `options`."""
     start_first = _starts_first(mode, child, new, options)
     stable_for = 0.0
+    # A supervisor has no trial. A plain restart has one only while the old process still serves.
     if isinstance(new, WireChild) and (start_first or mode != "restart"):
         stable_for = options.stable_for or 0.0
     may_finish = child.is_recurring and not start_first
     # An early exit is the normal end of a job, but a failure if a server ran before.
     may_be_job = not child.is_active or (is_job(new) and not start_first)
+    # A restart or reload accepts that exit, unless the child is `permanent` and so must stay up.
     if may_be_job and new.restart != "permanent" and not is_seamless(mode):
         may_finish = True
     return ReplacePolicy(
@@ -80,11 +82,13 @@ def replace_policy(
 
 
 def _starts_first(mode: Mode, child: ChildState, new: e.ChildTree, options: UpdateConfig) -> bool:
+    # Only single processes can overlap, and that only helps if the old one serves.
     if not (child.is_serving and isinstance(child.spec, WireChild) and isinstance(new, WireChild)):
         return False
     if child.spec.stop_command or new.stop_command:  # it could stop the other process
         return False
     if is_seamless(mode):
+        # A dynamic child, a key or a shard cannot have two processes at once.
         if child.parent.strategy == "simple_one_for_one" or child.parent.durable:
             return False
         if child.spec.kind != "program":

@@ -1,4 +1,7 @@
-"""Records the progress of an update, for the command that follows it and for `otp status`."""
+"""Records the progress of an update, for the command that follows it and for `otp status`.
+
+This is only a display. A fact that decides what an update does belongs in `Update`.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +42,11 @@ class Progress:
         waited = self.info.waited + (seconds if waits else 0.0)
         child = self._display_path(path)
         self.set(child=child, phase=phase, since=time.time(), seconds=seconds, waited=waited)
+
+    def pause(self, seconds: float) -> None:
+        """Begins the pause between two children."""
+        waited = self.info.waited + seconds
+        self.set(phase="pausing", since=time.time(), seconds=seconds, waited=waited)
 
     def emit(self, path: Path, state: Any, pid: int | None = None, why: str = "") -> None:
         """Records that a child has started, stopped or finished."""

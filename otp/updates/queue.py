@@ -94,7 +94,7 @@ class UpdateQueue:
             update = self._new_update(request)
         except ValueError as error:
             return UpdateInfo(id, (), "failed", problem=str(error))
-        if update.info.deploy is None:  # otherwise `CodeChange.run` does this
+        if not update.loads_code:  # otherwise `CodeChange.run` does this
             update.steps = GroupKeeper(update, ProcessReplacer(update)).run(update.steps)
         update.followers = self._followers(update.paths)
         self._current.append(update)
@@ -139,6 +139,7 @@ class UpdateQueue:
     def stopping(self, path: Path) -> None:
         """A request stops this child: all updates that include it end."""
         for update in self._current[::-1]:  # those that wait must not begin meanwhile
+            # The empty path is the whole tree, whose stop also ends updates without children.
             if not path or any(overlap(path, other) for other in update.paths):
                 update.cancel("`otp stop`", stopped=path)
 
@@ -148,7 +149,7 @@ class UpdateQueue:
 
     def conditions(self) -> list[Condition]:
         """Returns the notes about groups and migrations, for the answer to `GetConditions`."""
-        running = (update for update in self._current if not _is_dry_run(update))
+        running = (update for update in self._current if not update.is_dry_run)
         updating = ["/".join(path) for one in running for path in (*one.paths, *one.followers)]
         found = group_conditions(self._supervisors, updating)
         if self._migrations is not None:
@@ -162,6 +163,8 @@ class UpdateQueue:
         except ValueError as error:
             not_compared = ""
             manager = self._supervisors.releases
+            # Workers run the app's modules, but there are no saved sources to
+            # compare with the disk.
             if manager is not None and manager.table.current.modules:
                 not_compared = f"{NOT_COMPARED}: {error}"
             info = ReleaseInfo(problem=str(error), not_compared=not_compared, can_migrate=True)
@@ -169,9 +172,7 @@ class UpdateQueue:
             return
         from otp.updates.release_info import describe_releases
 
-        is_deploying = any(
-            update.info.deploy and not _is_dry_run(update) for update in self._current
-        )
+        is_deploying = any(update.loads_code and not update.is_dry_run for update in self._current)
         root = self._supervisors.root
         describe_releases(
             releases,
@@ -233,6 +234,7 @@ class UpdateQueue:
             [tuple(address.split("/")) for address in group] for group in request.restart if group
         ]
         paths = [path for group in groups for path in group]
+        # `--new-code` is a plain restart if none of these children gets its code from a release.
         if code and any(map(self._has_code, paths)):
             releases = self._releases()
             from otp.updates.new_code import CodeRestarter
@@ -265,6 +267,7 @@ class UpdateQueue:
         if any(map(_is_reload, self._current)):
             raise ValueError("another reload is running")
         is_as_started = request.seen == digest(self.as_started())
+        # The command has compared its file with one of two views of the tree. Neither is current.
         if not is_as_started and request.seen != digest(supervisors.tree):
             raise ValueError("the tree has changed since `otp diff`; check the changes again")
         if supervisors.find("/") is None:
@@ -282,12 +285,14 @@ class UpdateQueue:
         planned = plan(running(), tree)
         paths = changed_children(planned)
         lacking: set[str] = set()
+        # Even without `--new-code`, an added child needs the code on disk if its class is new.
         if not code and supervisors.releases is not None and not self._no_sources:
             from otp.updates.added_code import lacking_code
 
             lacking = lacking_code(supervisors.releases, planned)
             if lacking:
                 code = requests.UpdateCode(request, skip_data_check=False)
+        # If no child gets its code from a release, a plain reload does all that is needed.
         if code and self._uses_code(tree):
             releases = self._releases()
             from otp.updates.new_code import CodeReloader
@@ -321,6 +326,8 @@ class UpdateQueue:
         assert self._migrations is not None, "the node has releases"
         deployer = Deployer(update, change, durable, self._migrations)
         if isinstance(request, requests.Rollback):
+            # Only a remembered folder is left to go back to, and no earlier update can change that.
+            # `previous` raises if there is none.
             if not (releases.table.history or releases.table.is_mixed or self._current):
                 releases.memory.previous()  # a refusal must not count as a failed update
             update.steps = change.run(deployer.rollback(self._trees))
@@ -341,7 +348,7 @@ class UpdateQueue:
 
     def _check_no_deploy(self) -> None:
         for update in self._current:
-            if _is_deploy(update) and not _is_dry_run(update):
+            if update.is_deploy_or_rollback and not update.is_dry_run:
                 advice = update.info.advice("use `otp wait` or `otp cancel`")
                 raise ValueError(f"a {update.kind} is already running; {advice}")
 
@@ -354,6 +361,7 @@ class UpdateQueue:
 
     def _has_code(self, path: Path) -> bool:
         above = self._supervisors.at("/".join(path[:-1]))
+        # A key or dynamic child is not declared, so its supervisor's template decides.
         if above is not None and above.spec.strategy == "simple_one_for_one":
             return self._uses_code(above.spec)
         spec = self._supervisors.declared_at("/".join(path))
@@ -386,13 +394,16 @@ class UpdateQueue:
 
     def _follows(self, update: Update, earlier: Update) -> bool:
         """Whether an update takes the place of one that has ended."""
-        if _is_dry_run(update):
+        if update.is_dry_run:
             return False
-        if _is_deploy(earlier):  # restarting one child does not make up for a failed deploy
-            return _is_deploy(update) or (earlier.info.state != "failed")
+        if (
+            earlier.is_deploy_or_rollback
+        ):  # restarting one child does not make up for a failed deploy
+            return update.is_deploy_or_rollback or (earlier.info.state != "failed")
         has_failed = earlier.info.state == "failed" and earlier.kind != "scale"
         if has_failed and update.kind == "scale":
             return False  # scaling repairs nothing, and an autoscaler must not silence the warning
+        # Any reload continues an earlier one. Other updates need a child in common.
         return (_is_reload(update) and _is_reload(earlier)) or _share(update, earlier)
 
     @critical
@@ -405,7 +416,7 @@ class UpdateQueue:
         if len(self._ended) == UPDATES_MAX:  # failures are warnings, so they are forgotten last
             self._ended.remove(min(self._ended, key=self._is_warning))
         self._ended.append(update)
-        if _is_dry_run(update):  # its failure is no warning about the node
+        if update.is_dry_run:  # its failure is no warning about the node
             self._outdated.add(update)
         if update.kind != "restart":
             self._reloaded()
@@ -421,6 +432,7 @@ class UpdateQueue:
         watchers = list(self._watchers)
         self._watchers.clear()
         for update, request, respond in watchers:
+            # The watcher has not seen this version yet, or no further one will come.
             if update.info.has_ended or update.info.version > request.version:
                 with contained(failing(respond)):
                     respond(
@@ -451,22 +463,15 @@ def _code_parts(
     return change, DurableSteps(update, change, skip_data_check=request.skip_data_check)
 
 
-def _is_deploy(update: Update) -> bool:
-    return update.kind in ("deploy", "rollback")
-
-
-def _is_dry_run(update: Update) -> bool:
-    return update.info.deploy is not None and update.info.deploy.dry_run
-
-
 def _is_reload(update: Update) -> bool:
     return update.kind == "reload"
 
 
 def _conflict(first: Update, other: Update) -> bool:
     """Whether the later of two updates waits. A reload sets the number of all replicas."""
-    both = (first, other)
-    if any(map(_is_deploy, both)) or all(update.info.deploy for update in both):
+    if first.is_deploy_or_rollback or other.is_deploy_or_rollback:  # it covers the whole tree
+        return True
+    if first.loads_code and other.loads_code:  # the undo of either restores all pins
         return True
     return {first.kind, other.kind} == {"reload", "scale"} or _share(first, other)
 

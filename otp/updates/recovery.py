@@ -44,6 +44,7 @@ class Recovery:
 
     def crashed(self, process: ChildProcess) -> None:
         """Counts a crash of the old code."""
+        # Only a successor of a recorded process shows whether the old code can still start.
         if self._before.get(process.address, process) is not process:
             self._crashes[process.address] += 1
 
@@ -54,6 +55,7 @@ class Recovery:
     def wait(self) -> Steps[None]:
         """Waits until each child is running, or has failed to start."""
         tree = self._supervisors.tree
+        # The programs that ran before the update, and no longer have the same process.
         trials = [
             stable_seconds(tree, member.address, member.spec, STABLE_SECONDS)
             for member in self._members()
@@ -66,6 +68,8 @@ class Recovery:
     def down(self) -> list[str]:
         """Returns the addresses of the children that should be running, but are not."""
         now = {member.address: member for member in self._members()}
+        # A child that was stopped, or is now a standby, should not run. One that is missing has
+        # lost its supervisor, or was forgotten by it.
         return [
             address
             for address in self._before
@@ -76,6 +80,7 @@ class Recovery:
 
     def _is_down(self, member: Member) -> bool:
         if crashes := self._crashes[member.address]:
+            # After one crash, it is enough that the child serves again. In a loop, it is not.
             return crashes >= CRASH_LOOP or not (member.process and serves(member.process))
         if member.child.is_recurring:
             return planned_state(member.child) == "gave_up"  # or it is between two runs
@@ -86,6 +91,7 @@ class Recovery:
 
     def _may_recover(self) -> bool:
         root = self._supervisors.root
+        # The wait is over if the tree is stopping, or all children are back.
         if root is None or root.is_stopping or not self.down():
             return False
         # Any child counts, since those that are down may be waiting for a sibling.

@@ -33,6 +33,7 @@ def describe_releases(
     folder = current.code.folder if releases.link else ""
     used = [*_used(releases, root)] if root else []
     names = {name for _, name in used}
+    # A tree whose only children in the release are jobs has code too.
     has_code = bool(used or (root and any(map(releases.includes, leaves(root.spec)))))
     info = ReleaseInfo(
         current=current.name,
@@ -51,6 +52,7 @@ def describe_releases(
         return
     target = os.path.realpath(releases.link) if os.path.isdir(releases.link) else ""
     others = {path: name for path, name in used if name != info.running}
+    # The saved sources are gone, of a release that is in use or that a rollback would use.
     lost = {
         release.name
         for release in (*table.active, *table.history[-1:])
@@ -71,6 +73,7 @@ def describe_releases(
             )
         )
 
+    # The command asks whether the disk has other code, and some child runs code of a release.
     if compare and has_code:
         releases.find_on_disk(tree, compared)
     else:
@@ -89,5 +92,6 @@ def _used(releases: ReleaseManager, root: RunningSupervisor) -> Iterator[tuple[s
     for supervisor in root.with_descendants():
         spec = supervisor.current_spec
         templates = leaves(spec) if is_dynamic(spec) else []
+        # Keys and dynamic children may start at any time, so their release is in use without one.
         if any(releases.includes(leaf) and not runs_once(leaf, spec) for leaf in templates):
             yield supervisor.path, table.at(supervisor.address).name

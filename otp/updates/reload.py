@@ -96,6 +96,7 @@ class Reloader:
         here = change.supervisor
         before = self._supervisors.tree
         supervisor = self._supervisors.supervisor_at(here)
+        # No process starts or stops: the supervisor is not running, or only settings change.
         if supervisor is None or not isinstance(change, Add | Replace | Remove):
             yield from self.declare(change)
             return
@@ -113,12 +114,14 @@ class Reloader:
             finished=child.has_finished,
             stays=is_kept or child.is_queued,
         )
+        # A changed child that its supervisor knows, and that needs a new process now.
         if isinstance(change, Replace) and child.spec is not None and restarts:
             if self._update.kind == "reload":
                 yield from self._groups.make_way("/".join(path))
             if self._can_cancel:
                 yield from self._update.between_children()
             old = spec_at(before, path)
+            # In a cluster, the child becomes a singleton or stops being one.
             if self._supervisors.singletons is not None and changes_placement(old, spec):
                 steps = self._change_placement(change, undo=Replace(here, old))
             else:
@@ -127,6 +130,8 @@ class Reloader:
             interrupt = partial(self._update.check_interrupted, can_cancel=self._can_cancel)
             yield from self._replacer.guard.replacing({path: spec}, held, interrupt)
         elif isinstance(change, Replace) and not restarts:
+            # The new spec is for its next start. A temporary child that has ended
+            # gets no new entry.
             fresh = "" if is_forgotten(spec.restart, spec.autostart) else spec.id
             yield from self.declare(change, fresh)
         else:  # it is new, or its supervisor has forgotten it
@@ -134,6 +139,7 @@ class Reloader:
                 yield from self._replacer.stop(path)
             child.forget()
             yield from self.declare(change, fresh=spec.id)
+            # A stop with `--keep` also holds for a child that is added again.
             if spec.autostart and not is_kept:
                 is_new = isinstance(change, Add)
                 undo = Remove(here, spec.id) if is_new else Replace(here, spec_at(before, path))
@@ -149,6 +155,7 @@ class Reloader:
                     break
             except UpdateAborted as error:
                 is_back = supervisor.child(change.id).is_active
+                # Try again only if the supervisor has refused because the child is running again.
                 if not (is_back and attempts_left and error.state == "failed"):
                     raise
         supervisor.child(change.id).forget()
@@ -170,6 +177,7 @@ class Reloader:
         if isinstance(answer, Failure):
             yield from self.declare(undo, fresh=spec.id)
             problem = f"did not start: {start_error(answer)}; it has its previous spec again"
+            # As above, a job that people or a schedule start must not run because of a reload.
             if undo.spec.autostart or not is_job(undo.spec):
                 again = yield from self._start(path, if_failed="resume")
                 if isinstance(again, Failure):
@@ -178,7 +186,7 @@ class Reloader:
 
     def _start(self, path: Path, *, if_failed: e.IfFailed) -> Steps[Any]:
         """Starts a declared child that has no process. Returns the child, or the `Failure`."""
-        self._progress.enter(path, "starting")
+        self._update.work_on(path, "starting")
         start = self._replacer.start(path, e.ReplaceChild(path[-1], if_failed=if_failed))
         answer = yield from claiming(self._supervisors, path, start)
         return (yield from self._replacer.check_replicas(path, answer))
@@ -212,10 +220,14 @@ class Reloader:
         for length in range(len(path), -1, -1):
             here = path[:length]
             spec = spec_at(supervisors.tree, here)
+            # Only the child's own supervisor gets the entry, and not those above it.
             request = e.Amend(spec, (fresh,) if fresh and here == path else ())
             answer = yield from self._update.ask((*here, ""), request)
-            if isinstance(answer, Failure) and not (here and error_word(answer) == "noproc"):
-                if supervisors.tree is after:
+            # An inner supervisor that is down gets the spec from its parent, at its next start.
+            is_down = isinstance(answer, Failure) and error_word(answer) == "noproc"
+            gets_spec_later = is_down and here != ()
+            if isinstance(answer, Failure) and not gets_spec_later:
+                if supervisors.tree is after:  # no other update has changed the tree meanwhile
                     supervisors.declare(before)
                 self._update.check_may_start(here)
                 if error_word(answer) in ("noproc", "disconnected"):

@@ -118,8 +118,6 @@ class ProcessReplacer:
         self.guard = ShardGuard(update)
         self.not_restored: list[Path] = []
         """The children whose previous version did not start either."""
-        self.abort_deploy: Callable[[], None] | None = None
-        """Raises the cause of the undo. It is set from a crash of the new code until that undo."""
 
     # ------------------------------------------------------------ restarting a child
 
@@ -159,6 +157,7 @@ class ProcessReplacer:
         if spec is not None:  # after a failed reload, whatever ran must run again
             if_failed = "again" if ran else "stay"
         elif run is None and self._differs(old, current):
+            # Its variables or folder have changed, so there is a previous version to go back to.
             if_failed = "again"
         else:  # going back would only repeat the start that has failed
             if_failed = "fail"
@@ -166,21 +165,24 @@ class ProcessReplacer:
 
         def begin() -> None:
             seconds = policy.stable_for
-            self._progress.enter(path, "on trial" if seconds else "starting", seconds, waits=True)
+            self._update.work_on(path, "on trial" if seconds else "starting", seconds, waits=True)
 
         def has_stopped(answer: Any) -> None:
+            # Only show a stop that has happened: the child may have been down already.
             if ran and not isinstance(answer, Failure):
                 self._progress.emit(path, "stopped")
             begin()
 
         self._update.check_may_start(path)
+        # There is nothing to stop now: the old process goes after the trial, or is gone already.
         if policy.start_first or stopped:
             begin()
         else:  # without waiting for the answer, so that no other request comes between the two
-            self._progress.enter(path, "stopping", _shutdown_seconds(current))
+            self._update.work_on(path, "stopping", _shutdown_seconds(current))
             self._note_stop(path)
             self._supervisors.request(supervisor.pid, StopChild(id, returns=True), has_stopped)
         answer = yield from self.start(path, request, why)
+        # A reload has replaced a running child. A replica group may start although a replica fails.
         if spec is not None and ran and not isinstance(answer, Failure):
             answer = yield from self.check_replicas(path, answer)
             if isinstance(answer, Failure):  # the machine has taken the new spec already
@@ -188,22 +190,25 @@ class ProcessReplacer:
                 yield from self._roll_back(path, old, problem, spec=current)
         if isinstance(answer, Failure):
             yield from self._abort_restart(path, request, old, answer)
+        # The new spec has passed its trial, so the record of the old one no longer applies.
         if spec is not None and answer.process:
             supervisor.child(id).forget_recurring()
             supervisor.child(id).forget_crashes()
         if then is not None:
             yield from then
+        # A singleton has lost its lease during the restart, which must not look like a success.
         if ran and lease_has_ended(self._supervisors, "/".join(path)) and not answer.process:
             untested = "" if spec is None else "; it keeps its new spec, which is not tested"
             raise UpdateAborted(f"{self._supervisors.display_path(path)} {LEASE_ENDED}{untested}")
         if policy.start_first:
-            self._progress.enter(path, "stopping the old one", _shutdown_seconds(current))
+            self._update.work_on(path, "stopping the old one", _shutdown_seconds(current))
             yield from self._update.ask(path, e.AwaitStop(id))
         self._update.check_stopped(path)
         self._update.next_pause = options.pause or 0.0
 
     def _differs(self, old: ChildProcess | None, spec: e.ChildTree) -> bool:
         """Whether a new process would get other variables or folders than the old one had."""
+        # Only a single process has a version to go back to, and a job must not run a second time.
         if old is None or not isinstance(spec, WireChild) or runs_to_completion(spec):
             return False
         new = self._supervisors.launcher.next_spec(spec, old.address)
@@ -215,6 +220,7 @@ class ProcessReplacer:
         """Aborts the update after a failed start, rolling back first if that can help."""
         display_path = self._supervisors.display_path(path)
         problem = f"{phrases.DID_NOT_START}: {start_error(failure)}"
+        # The new process has failed beside the old one, so nothing needs to be restored.
         if tried.start_first and self._supervisors.process_at(path) is not None:
             raise RolledBack(f"{display_path} {problem}; its previous version is still running")
         if tried.if_failed == "fail":
@@ -236,9 +242,10 @@ class ProcessReplacer:
             stable_for = options_of(previous, supervisor).stable_for or 0.0
             seconds = min(stable_for, ROLLBACK_TRIAL_SECONDS_MAX)
         may_finish = previous.restart != "permanent"
+        # Even a `permanent` child may exit normally, if it is known to do so after each run.
         if supervisor is not None and _is_recurring(supervisor, id):
             may_finish = True
-        self._progress.enter(path, "rolling back", seconds, waits=True)
+        self._update.work_on(path, "rolling back", seconds, waits=True)
         run = None if old is None else previous_version(old)
         request = e.ReplaceChild(id, spec, run=run, stable_for=seconds, may_finish=may_finish)
         failure = yield from self._restore(path, request)
@@ -324,7 +331,7 @@ class ProcessReplacer:
         path = process_path(old)
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
-        self._progress.enter(path, "stopping", seconds)
+        self._update.work_on(path, "stopping", seconds)
         self._update.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(
             replacement, STREAMS_DONE, seconds, can_cancel=options.can_cancel
@@ -352,7 +359,7 @@ class ProcessReplacer:
             yield from self._start_successor(swap)
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
-        self._progress.enter(process_path(old), "stopping the old one", seconds)
+        self._update.work_on(process_path(old), "stopping the old one", seconds)
         self._update.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(replacement, CALLS_DONE, seconds)
         yield from self.drainer.finish(replacement, CALLS_DONE, deadline, in_time=in_time)
@@ -386,6 +393,7 @@ class ProcessReplacer:
     def _comes_back(self, old: ChildProcess, request: e.ReplaceChild) -> bool:
         """Whether the supervisor restarts a child whose process has exited by itself."""
         supervisor = self._supervisors.supervisor_at(process_path(old)[:-1])
+        # A key only starts with its next message, and a supervisor that is ending starts nothing.
         if old.key is not None or supervisor is None or supervisor.is_stopping:
             return False
         return planned_state(supervisor.child(request.id)) is not None
@@ -398,7 +406,7 @@ class ProcessReplacer:
         old = replacement.old
         path = process_path(old)
         seconds = request.stable_for
-        self._progress.enter(path, "on trial" if seconds else "starting", seconds, waits=True)
+        self._update.work_on(path, "on trial" if seconds else "starting", seconds, waits=True)
         if old.key is not None:
             yield from self._update.ask(path, StopChild(old.pid))
         options.switch(old)
@@ -409,6 +417,7 @@ class ProcessReplacer:
                 )
         except UpdateAborted as error:
             options.revert(old)
+            # The old process has handed over its state, and no successor is there to take it.
             if replacement.has_state and self._supervisors.process_at(path) is None:
                 error.args = (f"{error}; {old.path} lost its state",)
             if request.key and not self._comes_back(old, request):
@@ -422,7 +431,8 @@ class ProcessReplacer:
         if not options.can_go_back:
             yield from self._start_tracked(replacement, replace(request, if_failed="resume"))
         elif not request.start_first:
-            self._progress.enter(path, "rolling back")
+            # The old process is gone. With `start_first`, it would still be serving.
+            self._update.work_on(path, "rolling back")
             # `revert` has chosen the code and the spec of this start.
             failure = yield from self._restore(path, replace(request, run=None), replacement)
             if failure is not None:
@@ -442,13 +452,15 @@ class ProcessReplacer:
 
         def interrupt() -> None:
             new = replacement.new
+            # A cancellation does not wait for a successor that is not ready yet.
             if can_cancel and self._update.cancelled_by and new and new.starting:
                 self._update.spawner.stop_for(new, Reason("killed", "the update was cancelled"))
 
         def time_out() -> None:
             new = replacement.new
             health = new.spec.health if new else None
-            if new and new.starting and not (health and (health.ready or health.start_timeout)):
+            has_own_limit = health and (health.ready or health.start_timeout)
+            if new and new.starting and not has_own_limit:  # nothing else would end this start
                 text = f"it was still starting after {WAIT_SECONDS_MAX:g} s"
                 self._update.spawner.kill_late(new, Reason("killed", text))
 
@@ -508,7 +520,10 @@ class ProcessReplacer:
         answer = yield from self._ask_in_turn(path, request)
         self._update.to_return.pop(path, None)
         if isinstance(answer, ChildInfo):
-            self._progress.emit(path, "started" if answer.process else "finished", answer.pid, why)
+            self._update.child_updated(
+                path, "started" if answer.process else "finished", answer.pid, why
+            )
+        # The start was tried. Every other answer means that it had no proper trial.
         if isinstance(answer, ChildInfo) or error_word(answer) == "start_failed":
             return answer
         self._update.check_may_start(path)
@@ -517,9 +532,10 @@ class ProcessReplacer:
             # Leave the start to the supervisor, or the later siblings would wait forever.
             yield from self._update.ask(path, e.StartAfter(first="", ids=path[-1:]))
             self._update.check_cancelled()
-            if self.abort_deploy:
-                self.abort_deploy()
+            if self._update.is_undo_due:  # report the crash, and not the wait that it has caused
+                self._update.check_trial()
         aborted = UpdateAborted
+        # A deploy treats this case apart, since the supervisor may come back.
         if supervisor is None or supervisor.is_stopping:
             aborted = SupervisorGone
         if error_word(answer) == "cancelled":
@@ -540,48 +556,62 @@ class ProcessReplacer:
 
     def _ask_in_turn(self, path: Path, request: e.ReplaceChild) -> Steps[Any]:
         """Repeats the request while the child restarts with its siblings. Returns the answer."""
-        info_before_wait = self._progress.info
+        restore_phase = self._phase_restorer(path)
+        is_waiting = False
         interruptions = 0
         deadline = math.inf
         while True:
             self._update.check_may_start(path)
             answer = yield from self._update.ask(path, request)
             word = error_word(answer) if isinstance(answer, Failure) else ""
-            if word == "interrupted":
+            if word == "interrupted":  # a restart of its group has cut the trial short
                 interruptions += 1
-            is_late = word == "waiting" and (
-                self._update.cancelled_by
-                or self._update.reactor.now() > deadline
-                or self._undoes_behind_failure(path)
-            )
-            if word not in ("interrupted", "waiting") or is_late or interruptions > TRIALS_MAX:
+                if interruptions > TRIALS_MAX:
+                    return answer
+            elif word == "waiting":  # a sibling before it is not ready
+                is_late = self._update.reactor.now() > deadline
+                if is_late or self._update.cancelled_by or self._undoes_behind_failure(path):
+                    return answer
+            else:
                 return answer
-            if self._progress.info.phase != "waiting":
-                info_before_wait = self._progress.info
-                # Each retry of a sibling gets here, and must not put off an undo forever.
-                if deadline == math.inf or not self.abort_deploy:
+
+            if not is_waiting:
+                is_waiting = True
+                # Each wait gets the full time. But each retry of a sibling begins another wait,
+                # which must not put off an undo forever.
+                is_first_wait = deadline == math.inf
+                if is_first_wait or not self._update.is_undo_due:
                     deadline = self._update.reactor.now() + TURN_SECONDS_MAX
-                self._progress.enter(path, "waiting")
+                self._update.begin_wait(path)
             yield from self._update.sleep(POLL_SECONDS)
             if not self._supervisors.child(path).waits_for_sibling:
-                phase = info_before_wait.phase
-                self._progress.enter(
-                    path, phase, info_before_wait.seconds, waits=phase == "on trial"
-                )
+                is_waiting = False
+                restore_phase()
+
+    def _phase_restorer(self, path: Path) -> Callable[[], None]:
+        """Returns a function that ends a wait, and shows the present phase again."""
+        shown = self._progress.info
+        waits = shown.phase == "on trial"
+        return partial(self._update.work_on, path, shown.phase, shown.seconds, waits=waits)
 
     def _undoes_behind_failure(self, path: Path) -> bool:
-        """An undo needs no trial, and its wait would keep the operator from going back."""
-        deploy, above = self._progress.info.deploy, self._supervisors.supervisor_at(path[:-1])
-        return bool(deploy and deploy.step == "undoing" and above and above.start_failures())
+        """Whether an undo waits for a child whose sibling has failed to start.
+
+        An undo needs no trial, and its wait would keep the operator from going back.
+        """
+        above = self._supervisors.supervisor_at(path[:-1])
+        return bool(self._update.trial.is_undoing and above and above.start_failures())
 
     def check_replicas(self, path: Path, answer: Any) -> Steps[Any]:
         """Returns the answer to a start, or a `Failure` if a replica did not start.
 
         With `give_up: wait`, their supervisor counts as started, and retries. It is stopped here.
         """
+        # The start has failed anyway, or the child is no running supervisor and has no replicas.
         if isinstance(answer, Failure) or (inner := self._supervisors.supervisor_at(path)) is None:
             return answer
         reasons = inner.start_failures()
+        # No start below it has failed, or it is an ordinary supervisor, which may go on retrying.
         if not (reasons and is_replica_group(inner.spec)):
             return answer
         yield from self.stop(path, returns=True)
@@ -594,12 +624,13 @@ class ProcessReplacer:
     def stop(self, path: Path, *, returns: bool = False) -> Steps[None]:
         """Stops a child. `returns` means that this update will start it again."""
         spec = self._supervisors.child(path).spec
-        self._progress.enter(path, "stopping", _shutdown_seconds(spec) if spec else 0.0)
+        self._update.work_on(path, "stopping", _shutdown_seconds(spec) if spec else 0.0)
         self._note_stop(path)
         answer = yield from self._update.ask(path, StopChild(path[-1], returns=returns))
         if not isinstance(answer, Failure):
             self._progress.emit(path, "stopped")
         elif error_word(answer) not in ("not_found", "noproc"):
+            # Those two mean that the child or its supervisor is gone, which is as good as a stop.
             raise UpdateAborted(
                 f"cannot stop {self._supervisors.display_path(path)}: {answer.text}"
             )
@@ -659,6 +690,7 @@ def _warning(replacement: Replacement, policy: ReplacePolicy, *, in_time: bool) 
     if not in_time:
         seconds = grace_seconds(old.spec)
         problems.append(f"was still busy after {seconds:g} s (shutdown), so it was told to stop")
+    # The old process should have handed over its state, but its successor has not taken it.
     if (
         policy.hands_over
         and old.has_hooks

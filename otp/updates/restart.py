@@ -46,10 +46,12 @@ class Restarter:
         self, above: RunningSupervisor, key: int, process: ChildProcess, reason: Reason
     ) -> None:
         """Tells the command about a process that did not obey its stop: it may have lost work."""
+        # Only a kill during a stop is of interest, and only if its reason explains it.
         if not (process.stopping and reason.kind == "killed" and reason.text):
             return
         kills = self._progress.info.kills
         addresses = ["/".join(path) for path in self._update.paths]
+        # The listener also hears of children that this restart does not touch.
         if is_in_any(process.address, addresses) and len(kills) < WARNINGS_MAX:
             note = f"{process.path} was killed: {reason.text}"
             if process.spec.kind == "program":
@@ -59,13 +61,13 @@ class Restarter:
 
     def _restart_groups(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         def guarded(paths: Sequence[Path], steps: Steps[None]) -> Steps[None]:
-            if not (rolling or self._progress.info.deploy):
+            if not (rolling or self._update.loads_code):
                 return steps  # a plain restart is an order to stop, whatever follows
             return self._replacer.guard.replacing(
                 dict.fromkeys(paths), steps, self._update.check_interrupted
             )
 
-        if rolling and not self._progress.info.deploy:  # with new code, this check has come first
+        if rolling and not self._update.loads_code:  # with new code, this check has come first
             yield from self._replacer.guard.check(
                 dict.fromkeys(self._update.paths), self._update.check_interrupted
             )
@@ -76,13 +78,14 @@ class Restarter:
             paths = self._one_by_one(group[0], rolling=rolling)
             self._progress.set(changes=self._progress.info.changes + len(paths) - 1)
             for path in paths:
+                # A program that only gets its `reload_signal` keeps running, so no
+                # group follows it.
                 if not (rolling and self._has_reload_signal(path)):
                     yield from self._groups.make_way("/".join(path))
                 yield from self._update.between_children()
-                if (
-                    keys := self._supervisors.supervisor_at(path[:-1])
-                ) is not None and keys.spec.per_key:
-                    yield from self._replace_key(path, keys)
+                above = self._supervisors.supervisor_at(path[:-1])
+                if above is not None and above.spec.per_key:  # the path names one key
+                    yield from self._replace_key(path, above)
                 elif not self._was_scaled_away(path):
                     steps = self._roll(path) if rolling else self._replacer.restart(path)
                     steps = claiming(self._supervisors, path, steps)
@@ -92,18 +95,23 @@ class Restarter:
     def _one_by_one(self, path: Path, *, rolling: bool) -> list[Path]:
         """The child, or its replicas or keys if they must not all stop at the same time."""
         group = self._supervisors.supervisor_at(path)
+        # `--rolling` replaces the running keys one at a time.
         if rolling and group is not None and group.spec.per_key and not group.is_stopping:
             return [(*path, entry.id) for entry in group.entries()]
+        # Anything but a running group of replicas restarts as a whole.
         if group is None or group.is_stopping or not is_replica_group(group.spec):
             return [path]
         children = [group.child(spec.id) for spec in group.specs]
         if rolling:
+            # Failed replicas start again, but not those that were stopped or have finished.
             chosen = [
                 child
                 for child in children
                 if child.is_enabled and (child.is_active or not child.has_finished)
             ]
         elif any(options_of(spec, group).order == "start_first" for spec in group.specs):
+            # Even a plain restart goes one by one, since stopping the group would
+            # defeat that order.
             chosen = [child for child in children if not child.is_kept_stopped]
         else:
             return [path]
@@ -125,7 +133,7 @@ class Restarter:
             problem = str(error).removeprefix(f"{old.path} ")
             raise UpdateAborted(self._progress.with_log_hint(path[:-1], problem)) from None
         if swapped.new is not None:
-            self._progress.emit(path, "started", swapped.new.os_pid)
+            self._update.child_updated(path, "started", swapped.new.os_pid)
         self._update.next_pause = options_of(keys.spec.children[0], keys).pause or 0.0
 
     def _has_reload_signal(self, path: Path) -> bool:
@@ -134,6 +142,7 @@ class Restarter:
 
     def _was_scaled_away(self, path: Path) -> bool:
         child = self._supervisors.child(path)
+        # A scale or reload has removed this replica while the restart was waiting for its turn.
         return bool(child.parent and is_replica_group(child.parent.spec) and child.spec is None)
 
     def _restart_together(self, paths: Sequence[Path]) -> Steps[None]:
@@ -158,12 +167,13 @@ class Restarter:
                 if first_error is None:
                     first_error = error
                     failed = self._supervisors.display_path(path)
+                # This child is down, so its supervisor starts the later ones once it is back.
                 if error.state == "failed" and not isinstance(error, RolledBack):
                     later = tuple(other[-1] for other in paths[number + 1 :])
                     yield from self._update.ask(path, e.StartAfter(first=path[-1], ids=later))
                     break
         if first_error is not None:
-            self._progress.set(child=failed)  # the command shows its output
+            self._update.blame(failed)
             raise first_error
 
     def _roll(self, path: Path) -> Steps[None]:
@@ -171,6 +181,7 @@ class Restarter:
         spec = self._update.spec_at(path)
         process = self._supervisors.process_at(path)
         why = ""
+        # Only a program that is up can reload itself. Any other gets a new process.
         if isinstance(spec, WireChild) and spec.reload_signal and process and serves(process):
             new = self._supervisors.launcher.next_spec(spec, process.address)
             why = what_changed(process, new, after_signal=True)
@@ -200,17 +211,18 @@ class Restarter:
         """Lets a program reload itself. It must stay, and pass a probe that asks it again."""
         options = options_of(spec, self._supervisors.supervisor_at(path[:-1]))
         self._update.spawner.kill(process, spec.reload_signal)
-        self._progress.emit(path, "reloading", process.os_pid)
-        self._progress.enter(path, "on trial", options.stable_for or 0.0, waits=True)
+        self._update.child_updated(path, "reloading", process.os_pid)
+        self._update.work_on(path, "on trial", options.stable_for or 0.0, waits=True)
         yield from self._watch(path, process, options.stable_for or 0.0, lambda: False)
         ready = process.spec.health and process.spec.health.ready
+        # Only these probes can ask again. The others wait for a sign that comes once, at the start.
         if ready and ready.how in ("tcp", "http", "exec"):
             results: list[str] = []
             probe = PollingProbe(cast(HealthMonitor, process.health), ready, results.append)
             probe.start()
             seconds = ready.timeout or READY_SECONDS_MAX
             try:
-                self._progress.enter(path, "starting", seconds)
+                self._update.work_on(path, "starting", seconds)
                 yield from self._watch(path, process, seconds, lambda: "" in results)
             finally:
                 probe.stop()
@@ -243,11 +255,12 @@ class Restarter:
         seconds = max(
             (options_of(spec, below).stable_for or 0.0 for below, spec in programs), default=0
         )
-        self._progress.enter(path, "on trial", seconds, waits=True)
+        self._update.work_on(path, "on trial", seconds, waits=True)
         yield from self._update.sleep(seconds, unless=lambda: self._update.is_stopped(path))
         self._update.check_may_start(path)
         for below, spec in programs:
             why = below.child(spec.id).last_exit
+            # Its supervisor is new, so any crash or restart has happened since this restart.
             if _is_crash(why) or below.child(spec.id).restarts:
                 child = (*below.address.split("/"), spec.id)
                 raise UpdateAborted(self._progress.with_log_hint(child, f"exited again: {why}"))

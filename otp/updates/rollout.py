@@ -61,6 +61,7 @@ class Rollout:
     def is_new(self, address: str, release: Release | None, spec: WireChild) -> bool:
         """Whether a process with this release and spec needs no replacement."""
         switch = self.switch_at(address)
+        # The spec only matters if the deploy changes it in a way that needs a new process.
         has_spec = switch is None or not switch.needs_restart or spec == switch.new
         return release is self.new and has_spec
 
@@ -69,6 +70,7 @@ class Rollout:
         if self.is_introduced(address):
             return True
         is_new = self.is_new(address, release, spec)
+        # A child that had this code and spec before, or is out of scope, owes the rollout nothing.
         return is_new and self.covers(address) and self.changes(address)
 
     def changes(self, address: str) -> bool:

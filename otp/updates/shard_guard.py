@@ -107,6 +107,8 @@ class ShardGuard:
         found: dict[str, tuple[DurableConfig | None, set[str]]] = {}
         for path, spec in replaced.items():
             above = self._supervisors.at("/".join(path[:-1]))
+            # The path is one part of a durable child. Otherwise, durable children
+            # may be at or below it.
             if above is not None and above.spec.durable:
                 _, ids = found.setdefault(above.address, (above.spec.durable, set()))
                 ids.add(path[-1])
@@ -149,6 +151,8 @@ class ShardGuard:
                 extra_seconds = ROUND_TRIPS * health.round_trip
                 is_early = self._reactor.now() - begun < NEW_WRITER_SECONDS_MAX + extra_seconds
                 is_changing = any(failover.is_changing_writer(health, shard) for shard in shards)
+                # The copies may stop. But a shard that is between two writers first gets a moment,
+                # or it would count as broken and lose its protection.
                 if not (problem or (is_early and is_changing)):
                     return [shard.shard for shard in shards if failover.is_working(health, shard)]
             elif child.copies == 1:
@@ -156,6 +160,7 @@ class ShardGuard:
             else:
                 problem = f"its front cannot say whether other copies can take over ({health})"
             is_late = self._reactor.now() - begun >= REFUSE_AFTER_SECONDS + extra_seconds
+            # The problem has not passed in time, or this update has waited in vain once before.
             if problem and (is_late or self._has_refused):
                 self._has_refused = True  # an undo need not wait for each shard again
                 raise UpdateAborted(
@@ -167,6 +172,7 @@ class ShardGuard:
     def _stop_problem(self, child: _Affected, health: Health) -> Steps[str]:
         shards = [health.shards[number] for number in child.shards]
         writers = {shard.writer for shard in shards if failover.is_working(health, shard)}
+        # Another copy needs the store to take over as writer, and `records` needs it to start.
         needs_store = health.node in writers or (writers and child.restarts_records)
         store_problem = ""
         # A new address or certificate for the store may be the very repair.
@@ -192,9 +198,11 @@ class ShardGuard:
         while self._supervisors.at(child.address) is not None:
             limit = RETURN_SECONDS_MAX
             health = yield from self._ask(child, FRONT, GetHealth())
+            # The front has answered, and knows this shard.
             if isinstance(health, Health) and number < len(health.shards):
                 shard = health.shards[number]
                 problem = failover.return_problem(health, shard)
+                # Callers are served while this copy reads its log, so it may take much longer.
                 if health.serves(shard) and shard.missing.get(health.node) == CATCHING_UP:
                     limit = CATCH_UP_SECONDS_MAX
                 if shard.busy and not problem:  # a poll cannot tell slow methods from a hang
@@ -223,11 +231,17 @@ class ShardGuard:
     def _pause(self, child: _Affected, begun: float, interrupt: Interrupt) -> Steps[None]:
         interrupt()
         seconds = min(max(self._reactor.now() - begun, FIRST_PAUSE_SECONDS), PAUSE_SECONDS_MAX)
-        info = self._progress.info
-        is_reported = info.child == child.display_path and info.phase == "waiting"
-        if seconds == PAUSE_SECONDS_MAX and not is_reported:
-            self._progress.enter(tuple(child.address.split("/")), "waiting")
+        if seconds == PAUSE_SECONDS_MAX:  # a shorter wait is part of any replacement
+            self._update.current_child = child.display_path
+            self._update.is_waiting = True
+            self._show_wait(child)
         yield from self._update.sleep(seconds)
+
+    def _show_wait(self, child: _Affected) -> None:
+        info = self._progress.info
+        is_shown = info.child == child.display_path and info.phase == "waiting"
+        if not is_shown:  # showing it again would reset its clock
+            self._progress.enter(tuple(child.address.split("/")), "waiting")
 
 
 def _config_at(spec: ChildTree | None, path: Sequence[str]) -> DurableConfig | None:

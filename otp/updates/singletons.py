@@ -50,6 +50,7 @@ def claiming(supervisors: SupervisorRunner, path: Path, start: Steps[T]) -> Step
     """
     singletons = supervisors.singletons
     address = "/".join(path)
+    # There is nothing to claim without a cluster, or if this child is not itself a singleton.
     if singletons is None or singletons.singleton_of(address) != address:
         return (yield from start)
     end_claim = yield lambda resume: singletons.start_by_hand(address, resume, lambda _: None)

@@ -31,8 +31,10 @@ def waiting_children(runner: SupervisorRunner, rollout: Rollout, includes: Inclu
             if not isinstance(inner, WireChild):
                 yield from below(at, inner)
                 continue
+            # A running child has its trial. Jobs and children outside the release never have one.
             if child.process or runs_once(inner, spec) or not includes(inner):
                 continue
+            # The rollout changes this child, but has never given it a turn.
             if rollout.covers(at) and rollout.is_pending(at):
                 yield address if is_one_child(spec) else at
 

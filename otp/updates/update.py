@@ -1,21 +1,22 @@
-"""The state that all parts of one update share: its kind, progress, cancellation and waits."""
+"""The state that all parts of one update share: its kind, trial, cancellation and waits.
+
+The parts decide from this state. They write to the display (`progress.py`), but never act on it.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
+import msgspec
 from msgspec.structs import replace
 
 from otp.core import containment
 from otp.core.contained_reactor import contained_callbacks
 from otp.core.containment import Contained, contained
 from otp.core.frames import Failure
-from otp.core.requests import (
-    UpdateInfo,
-)
+from otp.core.requests import Phase, UpdateInfo
 from otp.spec.diff import Path, overlap
 from otp.supervisor import events as e
 from otp.supervisor.calls import Respond
@@ -29,6 +30,26 @@ Kind = Literal["restart", "reload", "scale", "deploy", "rollback"]
 
 POLL_SECONDS = 0.05
 """How often an update checks a condition for which there is no event."""
+
+
+class Trial(msgspec.Struct):
+    """The fate of the new code of one update."""
+
+    crash: str = ""
+    """The first failure of the new code."""
+    crashed_path: str = ""
+    has_passed: bool = False
+    """The trial of a deploy or rollback is over, so a crash is an ordinary one."""
+    is_committed: bool = False
+    """The new code stays, even if a later step fails."""
+    is_undoing: bool = False
+    """The undo has begun. This stays true until the update ends."""
+
+    def fail(self, path: str, problem: str) -> None:
+        """Records a failure of the new code, unless there has been one."""
+        if not self.crash:
+            self.crash = f"{path} {problem}"
+            self.crashed_path = path
 
 
 class Update:
@@ -50,6 +71,10 @@ class Update:
         changed: Callable[[Update], None],
     ) -> None:
         self.kind = kind
+        self.is_deploy_or_rollback = kind in ("deploy", "rollback")
+        self.loads_code = False
+        """Whether it has a `CodeChange`, which sets this and `is_dry_run`."""
+        self.is_dry_run = False
         self.paths = paths
         self.spawner = spawner
         self.supervisors = supervisors
@@ -66,6 +91,13 @@ class Update:
         """The children outside of `paths` that it may restart because of `update.group`."""
         self.first_serial = 0
         """The processes that have started since it began have at least this serial."""
+        self.trial = Trial()
+        self.is_migrating = False
+        """Whether a deploy is at the step that runs or skips migrations."""
+        self.current_child = ""
+        """The display path of the child whose turn it is, or that has made the update fail."""
+        self.is_waiting = False
+        """Whether the latest thing that it did with a child was to wait for it."""
         self.cancelled_by = ""
         self.next_pause = 0.0
         """The `pause` of the child that was replaced last."""
@@ -78,6 +110,7 @@ class Update:
         self._stopped: list[Path] = []  # by `otp stop`, so the update must start nothing there
         self._watchers: list[Callable[[], None]] = []
         self._is_sleeping = False
+        self._has_updated_child = False
 
     @property
     def info(self) -> UpdateInfo:
@@ -94,6 +127,7 @@ class Update:
         if self._mistake:
             error = UpdateAborted(str(error or f"{self._mistake}; its changes stay"))
         with contained(self._end_plainly):
+            # The update has failed, and the node has contained an exception since it was queued.
             if error is not None and containment.count > self._exceptions_before:
                 self._bring_back()
             if error is None:
@@ -105,6 +139,7 @@ class Update:
         """An exception may have come between a stop and its start, where no step expects one."""
         for path in reversed(self.to_return):
             child = self.supervisors.child(path)
+            # The child still exists, and nobody has stopped it on purpose in the meantime.
             if child.parent and child.spec and not self.is_stopped(path):
                 for request in (
                     e.ReplaceChild(child.id, if_failed="resume"),
@@ -120,6 +155,31 @@ class Update:
                 self.info, version=version, state="failed", problem=problem
             )
             self._changed(self)
+
+    # ------------------------------------------------------------ the current child
+
+    def work_on(
+        self, path: Path, phase: Phase, seconds: float = 0.0, *, waits: bool = False
+    ) -> None:
+        """Makes this the current child. The other arguments are only for `Progress.enter`."""
+        self.current_child = self.supervisors.display_path(path)
+        self.is_waiting = False
+        self.progress.enter(path, phase, seconds, waits=waits)
+
+    def begin_wait(self, path: Path, seconds: float = 0.0) -> None:
+        """Makes this the current child, for which the update can only wait."""
+        self.work_on(path, "waiting", seconds)
+        self.is_waiting = True
+
+    def blame(self, display_path: str) -> None:
+        """Returns to the child that has made the update fail. The command shows its output."""
+        self.current_child = display_path
+        self.progress.set(child=display_path)
+
+    def child_updated(self, path: Path, state: str, pid: int | None = None, why: str = "") -> None:
+        """Records that a child has started, has finished, or has been told to reload itself."""
+        self._has_updated_child = True
+        self.progress.emit(path, state, pid, why)
 
     # ------------------------------------------------------------ cancellation
 
@@ -149,6 +209,21 @@ class Update:
             raise UpdateAborted(self._mistake)
         if self.cancelled_by:
             raise UpdateAborted(f"cancelled by {self.cancelled_by}", state="cancelled")
+
+    def check_trial(self) -> None:
+        """Aborts the update if the new code has crashed, or the update cannot go on."""
+        self.check_cancelled()
+        self.check_may_start(())
+        if self.supervisors.root is None:
+            raise UpdateAborted("the tree was stopped or restarted in the meantime")
+        if self.trial.crash:
+            self.blame(self.trial.crashed_path)  # by now, it may be another child's turn
+            raise UpdateAborted(self.trial.crash)
+
+    @property
+    def is_undo_due(self) -> bool:
+        """Whether the new code of a deploy or rollback has crashed, and the undo has not begun."""
+        return self.is_deploy_or_rollback and bool(self.trial.crash) and not self.trial.is_undoing
 
     def is_stopped(self, path: Path) -> bool:
         """Whether a request has stopped this child, or a supervisor above it."""
@@ -251,9 +326,9 @@ class Update:
         """Pauses before the next child. This is where a cancelled update normally ends."""
         seconds = self.next_pause if self._pause is None else self._pause
         self.next_pause = 0.0
-        if seconds and any(event.state != "stopped" for event in self.progress.events):
-            waited = self.info.waited + seconds
-            self.progress.set(phase="pausing", since=time.time(), seconds=seconds, waited=waited)
+        if seconds and self._has_updated_child:  # there is no pause before the first child
+            self.is_waiting = False
+            self.progress.pause(seconds)
             yield from self.sleep(seconds, unless=lambda: self.cancelled_by)
         self.check_cancelled()
 

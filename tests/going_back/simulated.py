@@ -47,6 +47,7 @@ from tests.otp.updates.simulated_node import (
     FakeReleaseManager,
     FakeSpawner,
     ignore,
+    require_true_outcomes,
     require_wakes,
 )
 
@@ -157,6 +158,7 @@ class Node(FakeMailroom):
             new_releases=new_releases,
         )
         self.reactor.before_pause = partial(require_wakes, self.parts.updates)
+        require_true_outcomes(self.parts.updates)
         self.root = self.parts.supervisors.start(config.root)
 
     def root_started(self, root: object) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import heapq
 import itertools
+import time
 from functools import partial
 from types import SimpleNamespace
 
@@ -16,10 +17,12 @@ from otp.core.messages import NORMAL, SHUTDOWN, Reason
 from otp.core.reactor import Timer
 from otp.core.release import Code, Project
 from otp.core.requests import Conditions
+from otp.core.states import is_down, is_in_crash_loop
 from otp.node.wiring import Parts
 from otp.spec.diff import is_awaited
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.spawner import ChildProcess, ProcessState
+from otp.supervisor.states import rows
 
 LATENCY = 0.01
 EVENTS_MAX = 1_000
@@ -76,6 +79,21 @@ def require_wakes(updates):
         for check in [one for one in update._watchers if one.__name__ == "check"]:
             check()
             assert check in update._watchers, f"nobody has woken the update: {info}"
+
+
+def require_true_outcomes(updates):
+    """From now on, fails if an update ends with "everything runs" while the status disagrees."""
+    changed = updates._changed
+
+    def check(update):
+        info = update.progress.info
+        if info.has_ended and "everything runs" in info.problem:
+            found = rows(update.supervisors.root)
+            down = [row.path for row in found if is_down(row) or is_in_crash_loop(row, time.time())]
+            assert not down, f"{down} are down, but the update says: {info.problem}"
+        changed(update)
+
+    updates._changed = check
 
 
 class FakeSpawner:
@@ -250,6 +268,7 @@ class SimulatedNode:
         self.spawner, self.supervisors = parts.spawner, parts.supervisors
         self.releases, self.updates = parts.releases, parts.updates
         self.reactor.before_pause = partial(require_wakes, self.updates)
+        require_true_outcomes(self.updates)
         self.supervisors.start(tree)
         self.settle()
 
