@@ -10,16 +10,13 @@ Clients and asyncio are imported on demand, since a worker needs neither for its
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from functools import cache, lru_cache, partial
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Any
 
 from otp.core.messages import Address
 from otp.worker import gen_server, process_end
 from otp.worker.handles import Arrival, Handle, own_socket
-
-CLIENTS_MAX = 64
-"""How many clients of each kind a process keeps for nodes to which it had no connection."""
 
 
 def arrive(
@@ -30,12 +27,7 @@ def arrive(
     def find() -> Any:
         is_own = socket == own_socket() and not process_end.is_forked_again
         server = gen_server.running if is_own else None
-        if awaits:
-            ref = _awaiting_ref(socket, server)
-        elif server is None:
-            ref = _client(socket).ref
-        else:
-            ref = partial(gen_server.GenServer.ref, server)  # a server may have its own `ref`
+        ref = _awaiting_ref(socket, server) if awaits else _blocking_ref(socket, server)
         return ref(cls, to, timeout=timeout, direct=direct)
 
     # A blocking handle keeps its connection, so that its messages stay in order. The connection
@@ -44,66 +36,31 @@ def arrive(
     return Handle(arrival, cls, to, timeout, direct=direct)
 
 
-def _client(socket: str) -> Any:
-    """Prefers this thread's connection: on another one, a call could overtake earlier casts."""
-    from otp.client.client import Client
+def _blocking_ref(socket: str, server: gen_server.GenServer | None) -> Callable[..., Any]:
+    """Returns the `ref` of a connection. `server` is this worker, if it belongs to that node."""
+    if server is not None:
+        return partial(gen_server.GenServer.ref, server)  # a server may have its own `ref`
 
-    for client in _clients(Client):
-        if "channel" in vars(client._local) and client.locate() == socket:
-            return client
-    return _new_client(Client, socket)[0]
+    from otp.client.shared_client import client_for
+
+    return client_for(socket).ref
 
 
 def _awaiting_ref(socket: str, server: Any) -> Any:
+    """Does the same for asyncio. An actor's connection serves only that actor's event loop."""
     import asyncio
 
-    loop = asyncio._get_running_loop()
-    if loop is None:
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:
         raise RuntimeError(
             "this handle is for asyncio, but no event loop is running here; await its calls in an "
             "`async def`, or send a blocking handle"
-        )
-    if getattr(getattr(server, "_otp_scheduler", None), "_loop", None) is loop:
+        ) from None
+    # A worker that loaded 0.7.0 before an upgrade lacks this variable.
+    if server is not None and getattr(gen_server, "event_loop", None) is loop:
         return server.aio_ref
 
-    from otp.client.async_client import AsyncClient
+    from otp.client.shared_async_client import async_client_for
 
-    for client in _clients(AsyncClient):
-        if client._loop is loop and client.locate() == socket:
-            return client.ref
-    return _new_async_client(AsyncClient, socket, loop)[0].ref
-
-
-def _clients(kind: type) -> list[Any]:
-    from otp.client.client import forked
-
-    # Iterating over the set itself fails if another thread adds a client.
-    living = [reference() for reference in vars(forked)["data"].copy()]
-    return [one for one in living if type(one) is kind]
-
-
-@lru_cache(CLIENTS_MAX)
-def _new_client(kind: type, socket: str) -> Any:
-    """Returns a client, and the generator that closes it when this cache drops both."""
-
-    def hold() -> Iterator[Any]:
-        with kind(socket) as client:
-            yield client
-
-    holder = hold()
-    return next(holder), holder
-
-
-@lru_cache(CLIENTS_MAX)
-def _new_async_client(kind: type, socket: str, loop: object) -> Any:
-    """Returns a client, and the generator that closes it: a loop ends its generators last."""
-
-    async def hold() -> AsyncIterator[Any]:
-        async with kind(socket) as client:
-            yield client
-
-    holder: Any = hold()
-    try:
-        anext(holder).send(None)
-    except StopIteration as first:
-        return first.value, holder
+    return async_client_for(socket, loop).ref
