@@ -8,7 +8,6 @@ to the program's logging through `log_questions`. Warnings are shown by the filt
 
 from __future__ import annotations
 
-import importlib
 import logging
 import os
 import pickle
@@ -301,9 +300,13 @@ def install(setup: Setup, fields: Fields, buffers: Iterable[tuple[str, str]]) ->
         _logger(name).setLevel(level)
     to_program = ToProgram(setup, fields, buffers)
     to_program.watch()
-    # A fork would wait forever for the import that another thread's first record has begun.
-    os.register_at_fork(before=partial(importlib.import_module, "otp.tasks.log_records"))
+    os.register_at_fork(before=_finish_import)
     return to_program
+
+
+def _finish_import() -> None:
+    """A fork would wait forever for the import that another thread's first record has begun."""
+    import otp.tasks.log_records  # noqa: F401
 
 
 def send_warning(

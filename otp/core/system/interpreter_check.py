@@ -19,7 +19,8 @@ def _python_version() -> str:
 
 
 def _otp_version() -> str:
-    return str(importlib.import_module("otp").__version__)
+    """Returns the version that this process has loaded."""
+    return str(sys.modules["otp"].__version__)
 
 
 def command(python: str, module: str, python_version: str = "") -> tuple[str, ...]:
@@ -41,6 +42,8 @@ def _problem(python: str, otp: str, module: str) -> str:
             f"build the release with {python}, or restart the node with the other version"
         )
     try:
+        # Its package comes first, since another version may not have the module.
+        importlib.import_module(module.partition(".")[0])
         if _otp_version() != otp:
             return (
                 f"{sys.executable} has otp {_otp_version()}, but the node runs otp {otp}; "
