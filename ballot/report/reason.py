@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.messages import Definition
@@ -79,7 +81,7 @@ def _headline(definition: Definition, result: Result, status: Status, eligible: 
     if not result.winners:
         return text
     why = reasons(definition, result, eligible)
-    if _is_nobody(definition, result) and _kept_out(definition, result, eligible):
+    if is_nobody(definition, result.winners) and _kept_out(definition, result, eligible):
         return say("Nobody is elected: {why}", why=why[0])
     return "; ".join((text, *why))
 
@@ -237,14 +239,15 @@ def _kept_out(definition: Definition, result: Result, eligible: int | None) -> s
     )
 
 
-def _is_nobody(definition: Definition, result: Result) -> bool:
-    return any(c.none_of_the_above for c in definition.contest.candidates if c.id in result.winners)
+def is_nobody(definition: Definition, winners: Sequence[str]) -> bool:
+    """Returns whether "none of the above" is among the winners."""
+    return any(c.none_of_the_above for c in definition.contest.candidates if c.id in winners)
 
 
 def _empty_seats(definition: Definition, result: Result) -> str:
     seats = definition.contest.seats
     empty = seats - len(result.winners) - (result.undecided.seats if result.undecided else 0)
-    if empty < 1 or _is_nobody(definition, result):
+    if empty < 1 or is_nobody(definition, result.winners):
         return ""
     return say_count(
         empty,

@@ -70,7 +70,9 @@ def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
 
     Then a stderr that shares its pipe with stdout gets none, or the output could not be parsed.
     """
-    vars(arguments).setdefault("notes", []).extend(texts)
+    if "notes" not in arguments:
+        arguments.notes = []
+    arguments.notes.extend(texts)
     is_json = getattr(arguments, "json", False) or arguments.command == "call"
     if not (is_json and shares_pipe()):
         complain(OK, *(f"otp {arguments.command}: {text}" for text in texts))
@@ -103,7 +105,9 @@ def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None
         print_lines(*lines)
         return
 
-    if notes := vars(arguments).pop("notes", None):
+    if "notes" in arguments and arguments.notes:
+        notes = arguments.notes
+        arguments.notes = []
         value = msgspec.json.decode(msgspec.json.encode(value))
         if isinstance(value, dict):  # an array has no place for them
             own = value.setdefault("notes", [])

@@ -13,16 +13,15 @@ from otp.core.requests import NodeInfo, ProcessInfo
 
 def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
     """Returns a line for each child that did not start, and for each that waits for one."""
-    return [
-        f"{row.path} is not running and will be retried ({row.last_exit})"
-        if not row.waits
-        else f"{row.path} is waiting for "
-        f"{', '.join(row.waits_for) or 'an earlier child'} to become ready"
-        for row in rows
-        if row.waits
-        or row.state == "restarting"
-        or (row.state in ("starting", "unready") and row.last_exit)
-    ]
+    notes = []
+    for row in rows:
+        is_trying_again = row.state in ("starting", "unready") and row.last_exit
+        if row.waits:
+            siblings = ", ".join(row.waits_for) or "an earlier child"
+            notes.append(f"{row.path} is waiting for {siblings} to become ready")
+        elif row.state == "restarting" or is_trying_again:
+            notes.append(f"{row.path} is not running and will be retried ({row.last_exit})")
+    return notes
 
 
 def retry_notes_below(run_dir: str, paths: Sequence[str]) -> list[str]:

@@ -268,7 +268,10 @@ def _check_variables(arguments: argparse.Namespace, from_shell: set[str]) -> Non
 
 
 def _can_keep_logs(account: pwd.struct_passwd | None, from_file: dict[str, str]) -> bool:
-    """Whether the permission bits let a service's user write to its state folder, or create it."""
+    """Whether the permission bits let a service's user write to its state folder, or create it.
+
+    Trying it with `call_as` would need root, but anyone can print the unit for another user.
+    """
     if account is None:
         return False
     folder = Path(state_folder(login_variables(account) | from_file)).absolute()

@@ -43,7 +43,10 @@ def telling_terminal(run_dir: str) -> Iterator[None]:
 def _activities(run_dir: str) -> list[str]:
     with connection_to(run_dir) as control:
         infos = list_updates(control, ANSWER_SECONDS_MAX)
-        return [f"{title(info)}: {activity(info)}" for info in infos if not info.has_ended] or [
+        updates = [f"{title(info)}: {activity(info)}" for info in infos if not info.has_ended]
+        if updates:
+            return updates
+        return [
             f"{row.path} is still {state_of(row).text}"
             for row in control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
             if row.pid and state_name(row) in ("starting", "unready", "stopping")

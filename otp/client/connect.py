@@ -36,20 +36,30 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
     require_not_exited(folder, name)
     ControlConnection.of(folder).close()  # fails here rather than at the first request
     is_guessed = not (name or run_dir or os.environ.get("OTP_NODE"))
-    node = ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
-    node._is_named = bool(name or run_dir)
-    if is_guessed and folder != own_run_dir(None):
-        node._project = project_file(folder)
-    return node
+    successor = Successor.of(folder, by_name=bool(name))
+    project = project_file(folder) if is_guessed and folder != own_run_dir(None) else ""
+    return ConnectedNode(
+        folder, successor, is_guessed, is_named=bool(name or run_dir), project=project
+    )
 
 
 class ConnectedNode(Node):
     """A handle that stays usable when its node restarts. It reconnects before a request."""
 
-    _project = ""  # the tree file at the time of a guess; the program may change its folder later
     _changeable = ""  # the run directory that has passed the check for this project
 
-    def __init__(self, run_dir: str, successor: Successor, is_guessed: bool) -> None:
+    def __init__(
+        self,
+        run_dir: str,
+        successor: Successor,
+        is_guessed: bool,
+        *,
+        is_named: bool = True,
+        project: str = "",
+    ) -> None:
+        """`project` is the tree file at the time of a guess; the program may change its folder."""
+        self._is_named = is_named
+        self._project = project
         self._is_guessed = is_guessed
         self._successor = successor
         super().__init__(run_dir)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partialmethod
 from typing import Any, cast
 
 from otp.core.containment import Contained, Recover, skip
@@ -23,16 +22,25 @@ class _Callbacks:
     def at_end_of_round(self, callback: Callback) -> None:
         self._reactor.at_end_of_round(Contained(callback, self._recover))
 
-    def _watch(self, how: str, source: HasFileno, callback: Callback | None) -> None:
+    def read(self, source: HasFileno, callback: Callback) -> None:
+        self._reactor.read(source, self._contained(source, callback))
+
+    def write(self, source: HasFileno, callback: Callback | None) -> None:
+        if callback is not None:
+            callback = self._contained(source, callback)
+        self._reactor.write(source, callback)
+
+    def when_writable(self, source: HasFileno, callback: Callback | None) -> None:
+        if callback is not None:
+            callback = self._contained(source, callback)
+        self._reactor.when_writable(source, callback)
+
+    def _contained(self, source: HasFileno, callback: Callback) -> Callback:
         def recover(problem: str) -> None:
             self._reactor.forget(source)  # it may still be ready, and the loop would spin
             self._recover(problem)
 
-        getattr(self._reactor, how)(source, callback and Contained(callback, recover))
-
-    read = partialmethod(_watch, "read")
-    write = partialmethod(_watch, "write")
-    when_writable = partialmethod(_watch, "when_writable")
+        return Contained(callback, recover)
 
 
 def contained_callbacks(reactor: Reactor, recover: Recover = skip) -> Reactor:

@@ -26,7 +26,12 @@ OUT_OF_RESOURCES = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.E
 """Errors that can pass without a change by the user."""
 _SYSTEM_ERRORS = {
     *OUT_OF_RESOURCES,
-    *(errno.EAGAIN, errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE),
+    errno.EAGAIN,
+    errno.ENOSPC,
+    errno.EDQUOT,
+    errno.EROFS,
+    errno.EIO,
+    errno.ESTALE,
 }
 
 listener: Callable[[Exception], str] | None = None
@@ -135,7 +140,8 @@ class _Calls:
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._feature, name)
         if callable(value):  # it is kept, since each restart passes several of them
-            value = vars(self)[name] = Contained(value, self._recover)
+            value = Contained(value, self._recover)
+            setattr(self, name, value)
         return value
 
 

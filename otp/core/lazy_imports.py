@@ -36,6 +36,8 @@ def reduce_lazy(lazy: Any) -> tuple[Any, ...]:
     else:
         name = full_name.partition(".")[0]
         statement = f"lazy import {full_name}"
+    # The receiver runs the statement in `variables`, and then takes the name from there. The call
+    # of `exec` stands in the place of the default only so that it comes first.
     variables: dict[str, Any] = {}
     return dict.get, (variables, name, Reduced(exec, (statement, variables)))
 
@@ -54,7 +56,7 @@ def lazy_submodules(values: Iterable[Any], names: Collection[str]) -> list[str]:
         elif type(value) is types.ModuleType:
             packages.setdefault(vars(value).get("__name__", ""), False)
 
-    waiting = [*vars(sys)["lazy_modules"]]
+    waiting = [*sys.lazy_modules]  # type: ignore[attr-defined]
     return sorted(
         {
             module

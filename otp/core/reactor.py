@@ -174,10 +174,11 @@ class Reactor:
     def forget(self, source: HasFileno) -> None:
         """Removes all callbacks of a source. Must be called before the source is closed."""
         fd = source.fileno()
+        reader = self._readers.pop(fd, None)
         writer = self._writers.pop(fd, None)
         self._paused.discard(fd)
         self._read_order.pop(fd, None)
-        if self._readers.pop(fd, writer) is not None:
+        if reader is not None or writer is not None:
             self._control(self._epoll.unregister, fd)
             self._forgotten.add(fd)
 

@@ -57,7 +57,9 @@ def examine(objects: list[Any], named: Collection[int] = ()) -> Contents | None:
     others = [one for one in unique.values() if type(one) not in _CONTAINERS]
     is_mapped = _has_shared_memory(others)
     constants = _constants(others, objects) if others else ()
-    del objects[:], others
+    # These two lists would count as owners.
+    objects.clear()
+    others.clear()
 
     _keep_those_with_two_owners(unique)
     owned = {*unique}.difference(named, constants)
@@ -83,8 +85,14 @@ def _keep_those_with_two_owners(objects: dict[int, Any]) -> None:
 def _constants(some: list[Any], in_order: list[Any]) -> set[int]:
     """Returns the ids of objects that belong to a library, and not to any variable."""
     # If an object is pickled by its name, as `numpy.sin` is, its module or `getattr` comes next.
-    after = dict(zip(map(id, in_order[-2::-1]), in_order[:0:-1], strict=True))
-    ids = {key for key in map(id, some) if type(one := after.get(key)) is str or one is getattr}
+    following: dict[int, Any] = {}
+    for earlier, later in itertools.pairwise(in_order):
+        following.setdefault(id(earlier), later)
+    ids = set()
+    for one in some:
+        later = following.get(id(one))
+        if type(later) is str or later is getattr:
+            ids.add(id(one))
 
     # pandas puts a list of the class into each pickle, and numpy the dict of a shared dtype.
     for base in {cls for kind in {*map(type, some)} for cls in kind.__mro__}:

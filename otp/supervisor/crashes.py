@@ -196,6 +196,7 @@ class RestartHistory:
 
 def advice_on_giving_up(root: WireSupervisor) -> str:
     """Returns the end of the message of a root that has given up, or "" if there is no advice."""
+    # `spec.production.must_exit` asks this of a declared tree. A node has only the encoded one.
     must_exit = any(spec.essential or spec.significant for _, spec, _ in walk(root))
     has_own_limit = root.max_restarts != WireSupervisor(root.id).max_restarts
     if root.production or (must_exit and has_own_limit):

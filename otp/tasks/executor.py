@@ -231,7 +231,7 @@ class Executor(futures.Executor):
         if chunksize > 1:
             self._check_run_dir()
         end = time.monotonic() + (math.inf if timeout is None else timeout)
-        calls = _map_calls(function, zip(*iterables, strict=False), chunksize, self._snapshot())
+        calls = map_calls(function, zip(*iterables, strict=False), chunksize, self._snapshot())
         # Without a `buffersize`, the items are read now, as by `concurrent.futures`.
         first = deque(islice(calls, buffersize))
         if first:
@@ -518,7 +518,7 @@ def _plain_int(number: SupportsIndex | None) -> int | None:
     return operator.index(number) if isinstance(number, SupportsIndex) else number
 
 
-def _map_calls(
+def map_calls(
     function: Callable[..., Any],
     items: Iterator[tuple[Any, ...]],
     chunksize: int,

@@ -17,7 +17,7 @@ from multiprocessing.context import BaseContext
 from typing import Any, Self, SupportsIndex, TypeVar
 
 from otp.client.start import StartedNode
-from otp.tasks.executor import Executor, _map_calls
+from otp.tasks.executor import Executor, map_calls
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.map_results import AsyncResult, Feeder, IMapIterator, MapResult
 from otp.tasks.pool_calls import Failure, Item
@@ -53,7 +53,7 @@ class _Executor(Executor):
         """Yields the calls for these arguments. Reads and pickles nothing before the first one."""
         if chunksize > 1:
             self._check_run_dir()
-        yield from _map_calls(function, iter(rows), chunksize, self._snapshot())
+        yield from map_calls(function, iter(rows), chunksize, self._snapshot())
 
 
 # The base is for `isinstance`, for type checkers, and for its refusal to be pickled.

@@ -162,7 +162,8 @@ class LogWriter:
 
     def _run_batch(self) -> None:
         try:
-            for self._path, task in self._batch:  # noqa: B020
+            for path, task in self._batch:
+                self._path = path  # the event loop names its folder if this task stalls
                 task()
         except BaseException as error:
             self._error = error

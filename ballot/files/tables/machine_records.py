@@ -169,8 +169,18 @@ def _are_ranks(body: Body, boxes: dict[int, _Box], *, has_ids: bool, has_batches
     # A line speaks for options if it is a valid ballot of the user's method, but no ranking.
     # It speaks for ranks if it has too many crosses for that method, or is a real ranking.
     takes_ranks = table.kind == "r" or table.method == "plurality"
-    crosses_max = 1 if table.kind == "r" else table.seats if takes_ranks else len(columns)
-    ballots = faulty = repeats = overvoted = for_options = for_ranks = 0
+    if table.kind == "r":
+        crosses_max = 1
+    elif table.method == "plurality":
+        crosses_max = table.seats
+    else:
+        crosses_max = len(columns)
+    ballots = 0
+    faulty = 0
+    repeats = 0
+    overvoted = 0
+    for_options = 0
+    for_ranks = 0
     for row in body.rows:
         marked = [boxes[j] for j in columns if is_marked(row[j])]
         has_gap = sorted(box.rank for box in marked) != [*range(1, len(marked) + 1)]
@@ -208,7 +218,8 @@ def _are_ranks(body: Body, boxes: dict[int, _Box], *, has_ids: bool, has_batches
 
     # If all crosses are under a 1, only the headings and the method are left to decide.
     wins_tie = takes_ranks and (has_ids or names_ranks or table.kind == "r")
-    are_ranks = is_likely and for_options <= few and for_options < for_ranks + wins_tie
+    ranks_lead = for_ranks > for_options or (for_ranks == for_options and wins_tie)
+    are_ranks = is_likely and for_options <= few and ranks_lead
     if are_ranks:
         table.has_two_readings = may_be_options and not says_rank
     else:

@@ -14,6 +14,7 @@ from ballot.i18n.numbers import percent
 from ballot.report.bars import Bars
 from ballot.report.html import Site
 from ballot.report.names import candidate_names
+from ballot.report.reason import is_nobody
 from ballot.report.sentences import WINNERS_MAX, people
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import KnownElection
@@ -73,11 +74,9 @@ def _with_list(
     known: KnownElection, headline: str, winners: Sequence[str]
 ) -> tuple[str, tuple[str, ...]]:
     """Moves many winners from a headline to a list. Reasons, such as ties, stay in place."""
-    contest = known.present.contest
-    is_nobody = any(each.none_of_the_above for each in contest.candidates if each.id in winners)
-    if len(winners) <= WINNERS_IN_SENTENCE_MAX or is_nobody:
+    if len(winners) <= WINNERS_IN_SENTENCE_MAX or is_nobody(known.present, winners):
         return headline, ()
-    names = candidate_names(contest)
+    names = candidate_names(known.present.contest)
     named, counted = people(winners, names, most=WINNERS_MAX), people(winners, names, most=0)
     return headline.replace(named, counted, 1), tuple(names[id].full for id in winners)
 

@@ -77,7 +77,7 @@ def patiently(folder: str, write: Callable[[], object], *, insists: bool = False
         except Exception as error:
             outcome = error
 
-    is_stuck = _is_stuck.get(folder, bool)()
+    is_stuck = folder in _is_stuck and _is_stuck[folder]()
     if insists or not is_stuck:
         thread = threading.Thread(target=run, daemon=True)
         try:

@@ -241,7 +241,10 @@ class Table:
                 if change := bool(fields) - self._remove(name):
                     self.keys += change
                     if not self._is_loading:
-                        (self.sorted_keys.add if fields else self.sorted_keys.remove)(key)
+                        if fields:
+                            self.sorted_keys.add(key)
+                        else:
+                            self.sorted_keys.remove(key)
                 if fields:
                     self._put(name, data)
             case Session() | Remembered():

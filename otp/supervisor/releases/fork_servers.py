@@ -123,7 +123,8 @@ class ForkServer:
         waiting = self._waiting
         self._waiting = []
         for then in waiting:
-            Contained(then, then)(problem)
+            # If it raises, it is called again with that problem, so that nobody waits for ever.
+            Contained(then, recover=then)(problem)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
