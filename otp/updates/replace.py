@@ -556,7 +556,6 @@ class ProcessReplacer:
 
     def _ask_in_turn(self, path: Path, request: e.ReplaceChild) -> Steps[Any]:
         """Repeats the request while the child restarts with its siblings. Returns the answer."""
-        restore_phase = self._phase_restorer(path)
         is_waiting = False
         interruptions = 0
         deadline = math.inf
@@ -577,6 +576,7 @@ class ProcessReplacer:
 
             if not is_waiting:
                 is_waiting = True
+                restore_phase = self._phase_restorer(path)
                 # Each wait gets the full time. But each retry of a sibling begins another wait,
                 # which must not put off an undo forever.
                 is_first_wait = deadline == math.inf

@@ -6,6 +6,10 @@ from pathlib import Path
 import pytest
 
 import otp.updates
+from otp.core import requests
+from otp.core.tree import WireSupervisor
+from tests.otp.updates.simulated_node import CRASH
+from tests.otp.updates.test_crash_loops import TRIAL_SECONDS, Shop, program
 
 RESULT = {"id", "state", "has_ended", "version"}
 """These fields of `UpdateInfo` say which update it is, and how far it is in the queue."""
@@ -50,3 +54,15 @@ def test_no_decision_reads_the_display():
             found[file.name] = names
 
     assert found == READERS, "a fact that decides something belongs in `Update`"
+
+
+def test_a_trial_that_begins_again_is_shown_as_a_trial():
+    node = Shop(WireSupervisor("shop", (program("db"), program("web")), strategy="one_for_all"))
+    node.updates.begin(requests.Update("x", restart=(("web",),), rolling=True))
+    node.go_on_until(lambda: node.info.phase == "on trial")
+
+    node.spawner.exit(node.supervisors.child("db").process, CRASH)
+    node.go_on_until(lambda: node.info.phase == "waiting")
+    node.go_on_until(lambda: node.info.phase != "waiting")
+
+    assert (node.info.phase, node.info.waited) == ("on trial", 2 * TRIAL_SECONDS)
