@@ -4,8 +4,8 @@
     make mutants MODULE=otp/replication ARGS="--sample 300 --seed 1"
 
 mutmut changes only functions, so constants and the defaults of fields get no mutants. Nor do the
-arguments of `len` and `isinstance`. A test counts only if it calls the function in its own process.
-Survivors are no error, since many are harmless.
+arguments of `len` and `isinstance`. A test counts only if it calls the function in its own process,
+and not just while it is imported. Survivors are no error, since many are harmless.
 """
 
 from __future__ import annotations
@@ -32,6 +32,13 @@ NOT_COPIED = shutil.ignore_patterns(".*", "__pycache__", "_build", "build", "dis
 # A mutant may take (the usual time of its tests + SPARE_SECONDS) * SLOWDOWN_MAX.
 SPARE_SECONDS = 4.0
 SLOWDOWN_MAX = 5.0
+PYTEST_OPTIONS = [
+    "-m=not long",
+    "--tb=line",  # nobody reads the traceback of a mutant, and formatting it is slow
+    # mutmut runs pytest several times in one process. Each run would escape the backslashes in the
+    # id of a test again, and then not find that test.
+    "--override-ini=disable_test_id_escaping_and_forfeit_all_rights_to_community_support=true",
+]
 
 
 def positive(text: str) -> int:
@@ -103,8 +110,7 @@ def prepare(folder: Path, modules: list[str], tests: list[str]) -> None:
     settings = {
         "source_paths": modules,
         "pytest_add_cli_args_test_selection": tests,
-        # Nobody reads the traceback of a mutant, and formatting it is slow.
-        "pytest_add_cli_args": ["-m", "not long", "--tb=line"],
+        "pytest_add_cli_args": PYTEST_OPTIONS,
         "timeout_constant": SPARE_SECONDS,
         "timeout_multiplier": SLOWDOWN_MAX,
         "track_dependencies": False,

@@ -26,9 +26,11 @@ def cached():
     return 1
 """
 TEST = """
+import pytest
 from otp.people.person import Person
 
-def test_adult():
+@pytest.mark.parametrize("id_with_a_backslash", [bytes(1)], ids=str)
+def test_adult(id_with_a_backslash):
     person = Person()
     person.age = 18
     assert person.is_adult
