@@ -316,9 +316,9 @@ class Deployer:
             self._summary.report(step="reloading")
             self._code.next_step.has_skipped = True
             yield from self._code.next_step.await_starts()  # they may have migrations of their own
-        for member in holding_migrations(self._supervisors):
+        if holding := holding_migrations(self._supervisors):
             raise UpdateAborted(
-                f"{new.name} is deployed, but {member.display_path} was not skipped"
+                f"{new.name} is deployed, but {holding[0].display_path} was not skipped"
             )
 
     def _remember(self) -> Steps[None]:

@@ -66,7 +66,8 @@ class InputChecks:
     def after_migration(self, release: Release) -> Steps[None]:
         """Accepts the files that a migration has written. They came too late for the imports."""
         accept = partial(self._releases.accept_step_output, release)
-        has_new_dotenv = any((yield from self._update.results_of(accept, _COMPARE_SECONDS)))
+        results = yield from self._update.results_of(accept, _COMPARE_SECONDS)
+        has_new_dotenv = any(results)  # there is no result if the comparison is late
         if has_new_dotenv:
             advice = "if your modules read it during their import, use `otp deploy --force`"
             self._notes.append(f"a migration changed .env after the code was imported; {advice}")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -158,9 +157,10 @@ def skip_failing(update: Update, releases: ReleaseManager) -> Steps[list[str]]:
     unfinished = [member for member in unfinished if member.supervisor.address in blocked]
 
     # The later ones come first, or they would really run. Each then waits for the second request.
+    later = unfinished[1:]
     skipped: list[str] = []
     try:
-        for member in (*unfinished[:0:-1], *unfinished):
+        for member in (*reversed(later), *unfinished):
             if member.display_path in skipped:
                 continue
             if (yield from _skip(update, member, waits=bool(skipped))):
@@ -176,7 +176,10 @@ def skip_failing(update: Update, releases: ReleaseManager) -> Steps[list[str]]:
 def _skip(update: Update, member: Member, *, waits: bool) -> Steps[bool]:
     """Never interrupts a run. With `waits`, it first waits for the migration's turn."""
     path = path_of(member.address)
-    child = partial(update.supervisors.child, path)
+
+    def child() -> Child:  # looked up each time, since its supervisor may restart during a wait
+        return update.supervisors.child(path)
+
     if waits:
         update.begin_wait(path)
         yield from update.poll(lambda: child().waits_for_sibling, TURN_SECONDS_MAX)

@@ -419,6 +419,7 @@ class ProcessReplacer:
             options.revert(old)
             # The old process has handed over its state, and no successor is there to take it.
             if replacement.has_state and self._supervisors.process_at(path) is None:
+                # The error must keep its class, since callers look for `SupervisorGone`.
                 error.args = (f"{error}; {old.path} lost its state",)
             if request.key and not self._comes_back(old, request):
                 return  # dynamic children come and go, which is no fault of the new code

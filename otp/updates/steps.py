@@ -99,12 +99,14 @@ class Driver:
         self._is_running = False
 
     def _step(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
-        waiting = [steps]
+        is_waiting = True
 
         @critical
         def resume(answer: Any) -> None:
-            if waiting:  # after a failure of `begin`, its request may still be answered
-                self._resume(waiting.pop(), finished, answer)
+            nonlocal is_waiting
+            if is_waiting:  # after a failure of `begin`, its request may still be answered
+                is_waiting = False
+                self._resume(steps, finished, answer)
 
         try:
             with converted(UpdateAborted, StopIteration):

@@ -279,7 +279,9 @@ class Update:
                 resume(error)
 
             def check() -> None:
-                if Contained(is_over, lambda problem: end(UpdateAborted(problem)))():
+                # An exception in the condition ends the wait too, and aborts the update.
+                condition = Contained(is_over, lambda problem: end(UpdateAborted(problem)))
+                if condition():
                     end()
 
             timer = self.supervisors.reactor.after(seconds, end)  # it must never be skipped
