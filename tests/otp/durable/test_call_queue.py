@@ -91,3 +91,77 @@ def test_many_hanging_timers_leave_most_of_the_time_to_other_calls():
                 queue.failed(KILLED, now)
         now += 1
     assert hung < 0.2 * now
+
+
+def test_the_limit_of_bytes_counts_only_the_calls_that_wait(monkeypatch):
+    monkeypatch.setattr(call_queue, "WAITING_BYTES_MAX", 8)
+    queue = CallQueue("front")
+    for _ in range(2):
+        calls = [queue.add("key", b"body", None, 10.0, 0.0) for _ in range(3)]
+        assert list(queue.unsent) == calls[:2]
+        assert "8 bytes" in queue.finished[-1][1].failure.text
+        queue.next_batch(0)
+        queue.answered([Answer()] * 2)
+
+
+def test_a_refusal_reaches_the_unsent_calls_that_somebody_waits_for():
+    queue = queue_with(2)
+    first, second = queue.unsent
+    first.give_up()
+    queue.refuse_unsent(Answer(b"no"))
+    assert queue.finished == [(first, None), (second, Answer(b"no"))]
+
+
+def test_a_deferred_call_is_refused_only_after_its_second_crash():
+    queue = CallQueue("front")
+    queue.add("key", b"", None, 10.0, 0.0, "id")
+    for _ in range(2):
+        assert numbers(queue.next_batch(0)) == [1]
+        queue.failed(KILLED, 0)
+    queue.add("key", b"", None, 10.0, 0.0, "id")
+    assert queue.next_batch(0) is None
+    assert [answer.failure.reason.kind for _, answer in queue.finished] == [KILLED.kind, "crash"]
+
+
+def test_a_call_that_has_crashed_shares_no_batch_with_new_ones():
+    queue = CallQueue("front")
+    queue.add("key", b"", None, 1.0, 0.0, "id")
+    queue.next_batch(0)
+    queue.failed(KILLED, 0)
+    for later in ("", "id", ""):
+        queue.add("key", b"", None, 10.0, 1.0, later)
+    for number in (2, 3, 4):
+        assert numbers(queue.next_batch(1)) == [number]
+        queue.answered([Answer()])
+
+
+def test_no_call_is_to_blame_for_one_announced_exit():
+    queue = queue_with(1)
+    queue.may_exit = True
+    for crash in (None, KILLED, KILLED, KILLED):
+        assert numbers(queue.next_batch(0)) == [1]
+        queue.failed(crash, 0)
+    assert queue.next_batch(0) is None
+
+
+def test_a_lost_connection_neither_fails_nor_pauses_a_call_that_has_crashed_before():
+    queue = CallQueue("front")
+    queue.add("key", b"", None, 100.0, 0.0, "id")
+    for _ in range(2):
+        queue.next_batch(0)
+        queue.failed(KILLED, 0)
+    queue.add("key", b"", None, 100.0, 50.0, "id")
+    queue.next_batch(50)
+    queue.failed(None, 50)
+    assert numbers(queue.next_batch(50)) == [2]
+
+
+def test_the_pause_after_a_hanging_call_does_not_refuse_other_calls():
+    queue = CallQueue("front")
+    queue.add("key", b"", None, 100.0, 0.0, "id")
+    for now in (0, 5):
+        queue.next_batch(now)
+        queue.failed(KILLED, now + 5)
+    for later in ("id", "other"):
+        queue.add("key", b"", None, 100.0, 20.0, later)
+    assert numbers(queue.next_batch(20)) == [3]

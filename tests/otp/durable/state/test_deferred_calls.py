@@ -6,11 +6,16 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import otp
+from otp.core import codec
+from otp.core.frames import Failure
 from otp.durable.requests import ListFailed, SettleFailed
+from otp.durable.rows import Later, State
 from otp.durable.state import commands, failed_calls
+from otp.durable.state.attempt import Attempt
 from otp.testing import DurableKit
+from tests.otp.durable.accounts import NoMoney
 from tests.otp.durable.memory_shard import MemoryShard
-from tests.otp.durable.state.test_later import due
+from tests.otp.durable.state.test_later import deliver, due
 
 
 class Box(otp.Durable):
@@ -163,3 +168,88 @@ def test_the_oldest_failed_calls_are_discarded_and_counted(monkeypatch):
     request = SettleFailed(0, [(call.key, call.id) for call in calls], retry=True)
     assert [shard.operate(request) for _ in range(2)] == [2, 0]
     assert (shard.operate(ListFailed(0)), len(due(shard))) == ((0, []), 2)
+
+
+@pytest.mark.parametrize("limit", ["TIMERS_MAX", "LATERS_MAX"])
+def test_failed_timers_count_towards_no_limit_and_free_no_place(kit, ann, monkeypatch, limit):
+    monkeypatch.setattr(commands, limit, 2)
+    for name in ("first", "second"):
+        ann.send("ann", "bad", {"name": name})
+    kit.advance(minutes=1)
+    for _ in range(2):
+        ann.send("ann", "good", {"after": 60})
+    with pytest.raises(otp.Overloaded, match=r"2 (timers|deferred calls)"):
+        ann.send("ann", "good", {"after": 60, "name": "first"})
+
+
+@pytest.mark.parametrize(
+    ("kind", "error", "is_final"),
+    [("noproc", otp.NoProcess, False), ("refused", otp.OtpError, True)],
+)
+def test_a_call_fails_for_good_only_if_its_receiver_has_run_it(kind, error, is_final):
+    attempt = Attempt.of(Failure(kind, "no"), "mailer")
+    assert type(attempt.error) is error
+    assert attempt.is_final(Later("ann", "id", 0.0, "mailer", b"", 60.0)) == is_final
+    missing = str(otp.NoProcess(what="call", to="mailer"))
+    assert attempt.problem == ("OtpError: no" if is_final else missing)
+
+
+def test_a_call_that_its_receiver_cannot_decode_has_not_run():
+    assert not Attempt.of(Failure("undecodable", "no such method"), "mailer").has_raised
+
+
+def test_a_timeout_is_no_exception_of_the_receiver():
+    timeout = otp.CallTimeout(what="call", to="mailer", seconds=1)
+    assert not Attempt.of(codec.to_failure(timeout), "mailer").has_raised
+
+
+def test_a_repeated_call_defers_its_call_only_once():
+    shard = MemoryShard(Box)
+    shard.call("ann", "put", "a state that does not change")
+    call = shard.new_call("ann", "send", "bob", "text", {})
+    for _ in range(2):
+        shard.send(call)
+    assert shard.table.laters == 1
+
+
+def test_a_timer_that_raises_runs_once_even_if_its_answer_is_lost():
+    shard = MemoryShard()
+    shard.call("ann", "plan", "ann", 0, "withdraw", 1)
+    (timer,) = due(shard)
+    with pytest.raises(NoMoney):
+        deliver(shard, timer)
+    assert deliver(shard, timer) is None
+    assert len(shard.operate(ListFailed(0))[1]) == 1
+
+
+def test_a_timer_that_has_run_leaves_only_the_state():
+    shard = MemoryShard()
+    shard.call("ann", "plan", "ann", 0, "deposit", 1)
+    deliver(shard, *due(shard))
+    assert [type(row) for row in shard.table.user_rows()] == [State]
+
+
+def test_a_key_with_too_many_timers_can_still_call_others(kit, ann, monkeypatch):
+    ann.send("ann", "timer", {"after": 3600})
+    monkeypatch.setattr(commands, "TIMERS_MAX", 0)
+    ann.send("bob", "text", {})
+    kit.advance(minutes=1)
+    assert seen(kit, "bob") == ["text"]
+
+
+def test_a_call_that_is_refused_for_its_timers_saves_nothing(monkeypatch):
+    monkeypatch.setattr(commands, "TIMERS_MAX", 0)
+    shard = MemoryShard()
+    with pytest.raises(otp.Overloaded):
+        shard.call("ann", "plan", "ann", 0, "deposit", 1, request_id="id")
+    assert shard.table.row_bytes == 0
+
+
+def test_a_retried_timer_runs_under_its_new_id():
+    shard = MemoryShard()
+    shard.call("ann", "plan", "ann", 0, "deposit", 1)
+    shard.outbox.answered(*due(shard), shard.now, "KeyError")
+    (failed,) = shard.operate(ListFailed(0))[1]
+    shard.operate(SettleFailed(0, [("ann", failed.id)], retry=True))
+    deliver(shard, *due(shard))
+    assert shard.call("ann", "read") == 1 and shard.table.laters == 0

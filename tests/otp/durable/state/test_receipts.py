@@ -219,3 +219,67 @@ def test_the_state_stays_small_although_a_call_is_stuck():
     writer.expire(2 * YEAR)
     assert writer.row_bytes < 1000
     assert writer.numbered_answer(stuck) is None
+
+
+STREAM = "#" + "s" * 16 + "0001"
+
+
+def numbered(number):
+    id = str(receipts.CallId(STREAM, number))
+    return Remembered("key", id, 0.0, b"", Answer())
+
+
+def test_a_backup_has_one_receipt_for_each_stream_that_has_run_a_call():
+    parts = [receipts.with_bits(STREAM, None, [bit]) for bit in (2, 40)]
+    rows = receipts.with_receipts_combined([*parts, receipts.new_receipt("empty"), numbered(0)])
+    assert list(rows) == [numbered(0), receipts.with_bits(STREAM, None, [2, 40])]
+
+
+def test_a_step_merges_only_so_many_calls(monkeypatch):
+    monkeypatch.setattr(receipts, "UNMERGED_MAX", 1)
+    monkeypatch.setattr("otp.durable.state.table.EXPIRED_MAX", 2)
+    table = Table(0, 100.0)
+    table.fold(encode(numbered(number)) for number in range(7))
+    for merged in (2, 4, 6, 7):
+        table.merge_full_streams()
+        assert table.rows_of({"key"}) == [numbered(number) for number in range(merged, 7)]
+    assert table.unmerged.full == set()
+
+
+def test_a_numbered_call_counts_until_it_is_merged_however_old_it_is():
+    assert not Table(0, 100.0).has_expired(numbered(0), YEAR)
+
+
+def test_a_full_stream_is_followed_by_a_new_one(monkeypatch):
+    monkeypatch.setattr(receipts, "STREAM_CALLS_MAX", 2)
+    names = ["a" * 16, "b" * 16]
+    numbers = receipts.CallNumbers(names.pop)
+    ids = [receipts.parse_id(numbers.next_id("tills", "key")) for _ in range(3)]
+    assert [id.number for id in ids] == [0, 1, 0]
+    assert ids[0].stream == ids[1].stream != ids[2].stream
+
+
+@pytest.mark.parametrize("edit", [{"key": "ann"}, {"id": "no stream"}])
+def test_a_receipt_with_another_name_is_damaged(edit):
+    with pytest.raises(ValueError, match="damaged"):
+        receipts.check_receipt(replace(receipts.new_receipt(STREAM), **edit))
+
+
+@pytest.mark.parametrize("may_merge", [False, True])
+def test_calls_are_merged_early_only_if_all_copies_read_receipts(monkeypatch, may_merge):
+    monkeypatch.setattr(receipts, "UNMERGED_MAX", 1)
+    shard = MemoryShard(Till)
+    shard.commands.may_merge_early = lambda: may_merge
+    shard.table.write(replace(numbered(0), at=shard.now))
+    shard.step()
+    assert (shard.table.receipt(STREAM) is not None) == may_merge
+
+
+def test_a_call_that_has_raised_does_not_count_as_returned_for_its_retry():
+    table = Table(0, 100.0)
+    table.write(replace(numbered(0), answer=receipts.RAISED_EARLIER))
+    assert table.numbered_answer(str(receipts.CallId(STREAM, 0, retries=1))) is None
+
+
+def test_a_request_id_expires_even_if_it_looks_like_a_numbered_call():
+    assert Table(0, 100.0).has_expired(replace(numbered(0), digest=b"digest"), YEAR)
