@@ -1,0 +1,179 @@
+"""The order of starts holds when crashes and requests interrupt them."""
+
+from __future__ import annotations
+
+import pytest
+
+from otp.core.messages import NORMAL
+from otp.core.requests import DeleteChild, RestartChild, StopChild, TerminateChild
+from otp.core.tree import HealthConfig, PerKeyConfig, PoolConfig, WireChild, WireSupervisor
+from otp.supervisor import events as e
+from tests.otp.supervisor.scripted import Scripted
+from tests.otp.supervisor.test_strategy import Shell
+from tests.otp.supervisor.test_strategy_ready import BACKOFF, slow
+
+
+def test_a_child_that_was_started_by_hand_returns_after_a_failed_restart_of_its_group():
+    shell = Scripted(slow("db"), WireChild("job", autostart=False), strategy="rest_for_one")
+    shell.run(shell.ready("db"))
+    shell.ask(RestartChild("job"))
+    shell.crash("db")
+    assert shell.fail("db") == ["+db"]
+    assert shell.run(shell.ready("db")) == ["+job"]
+
+
+def test_a_group_restart_keeps_the_earlier_children_in_the_queue():
+    shell = Scripted(slow("db"), "web", "mail", "job", strategy="rest_for_one")
+    shell.ask(RestartChild("mail"))
+    assert shell.crash("mail") == ["+mail"]
+    assert shell.run(shell.ready("db")) == ["+web", "+job", "started"]
+
+
+def test_an_unready_child_holds_back_only_the_children_after_it():
+    shell = Scripted("cache", "mail", slow("db"), "web")
+    shell.ask(StopChild("mail", returns=True))
+    assert shell.ask(e.StartAfter("cache", ("mail",))) == ["+mail"]
+
+
+def test_startup_waits_for_the_last_child_even_if_requests_no_longer_do():
+    shell = Shell("db")
+    shell.step(e.Begin())
+    assert shell.step(e.StopWaiting(1)) == []
+    assert shell.step(e.ProcessStarted(1, "<1>")) == [e.SupervisorStarted()]
+
+
+def test_a_group_waits_for_a_child_even_if_requests_no_longer_do():
+    shell = Scripted("db", "web", strategy="rest_for_one")
+    shell.step(shell.exited("db"))
+    shell.step(shell.exited("web"))
+    assert shell.run(e.StopWaiting(1)) == []
+    assert shell.run(shell.ready("db")) == ["+web"]
+
+
+def called_off(**options):
+    """Returns a group whose restart was called off, by a stop of `db` during its pause."""
+    limits = {"strategy": "rest_for_one", "max_restarts": 0, "give_up": 60.0}
+    shell = Scripted(slow("db"), "web", "mail", **limits, **options).all_ready()
+    shell.crash("db")
+    shell.ask(TerminateChild("db"))
+    return shell
+
+
+@pytest.mark.parametrize("production", [False, True])
+def test_in_production_a_group_returns_when_its_stopped_child_is_ready_again(production):
+    shell = called_off(production=production)
+    assert shell.ask(RestartChild("db")) == ["+db"]
+    assert shell.run(shell.ready("db")) == (["+web", "+mail"] if production else [])
+
+
+def test_a_child_that_is_started_out_of_turn_does_not_bring_its_group_back():
+    assert called_off(production=True).ask(RestartChild("web")) == ["+web"]
+
+
+def test_a_sibling_that_was_stopped_by_request_does_not_return_with_its_group():
+    shell = called_off()
+    assert shell.machine.must_wait("web")
+    shell.ask(TerminateChild("web"))
+    assert not shell.machine.must_wait("web")
+    assert shell.ask(e.ReplaceChild("db")) == ["+db"]
+    assert shell.run(shell.ready("db")) == ["+mail"]
+
+
+def test_a_group_restart_also_starts_a_sibling_that_was_stopped():
+    shell = Scripted("db", "web", strategy="rest_for_one")
+    shell.ask(TerminateChild("web"))
+    assert shell.crash("db") == ["+db", "+web"]
+
+
+@pytest.mark.parametrize("autostart", [False, True])
+def test_a_standby_with_autostart_waits_for_the_restart_of_its_group(autostart):
+    shell = Scripted(slow("db"), WireChild("job", autostart=autostart), strategy="rest_for_one")
+    shell.run(shell.ready("db"))
+    shell.ask(TerminateChild("job"))
+    shell.machine.set_standby("job", True)
+    shell.crash("db")
+    assert shell.machine.is_standby("job") != autostart
+
+
+def test_a_child_waits_for_a_dependency_that_has_crashed_meanwhile():
+    web = WireChild("web", depends_on=("cache", "db"))
+    shell = Scripted("cache", slow("db"), web, parallel=True, backoff=BACKOFF)
+    for _ in range(2):
+        shell.crash("cache")
+    assert shell.run(shell.ready("db")) == ["delayed"]
+    assert shell.machine.entry("web").waits
+    assert shell.end_pause() == ["+cache", "+web", "started"]
+
+
+def test_a_child_that_restarts_alone_does_not_hold_back_the_queue():
+    shell = Scripted(slow("cache"), slow("db"), "web")
+    shell.run(shell.ready("cache"))
+    shell.crash("cache")
+    assert shell.run(shell.ready("db")) == ["+web", "started"]
+
+
+def test_startup_keeps_waiting_for_a_child_that_an_update_has_stopped():
+    shell = Scripted(slow("db"))
+    assert "started" not in shell.ask(StopChild("db", returns=True))
+
+
+def test_without_give_up_a_failed_restart_does_not_count_as_a_delay():
+    shell = Scripted(slow("db"), slow("web"), strategy="rest_for_one", backoff=BACKOFF)
+    shell.run(shell.ready("db"))
+    shell.crash("db")
+    assert shell.fail("db") == []
+
+
+@pytest.mark.parametrize(("second", "gives_up"), [("web", False), ("cache", True)])
+def test_a_crash_counts_unless_a_deferred_restart_includes_the_child(second, gives_up):
+    shell = Scripted("cache", "db", "web", "mail", strategy="rest_for_one", max_restarts=1)
+    shell.step(e.Call(1, StopChild("mail")))
+    shell.crash("db")
+    shell.crash(second)
+    assert shell.machine.stopping == gives_up
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_deferred_restart_that_was_called_off_covers_no_crash(is_deleted):
+    shell = Scripted("db", "web", "mail", strategy="rest_for_one", max_restarts=1)
+    shell.step(e.Call(1, StopChild("mail")))
+    shell.crash("db")
+    shell.ask(TerminateChild("db"))
+    if is_deleted:
+        shell.ask(DeleteChild("db"))
+    shell.crash("web")
+    assert shell.machine.stopping
+
+
+def test_a_significant_child_counts_while_it_waits_for_its_start():
+    first, last = (WireChild(id, restart="transient", significant=True) for id in "ab")
+    shell = Scripted(first, slow("db"), last, auto_shutdown="all_significant")
+    assert shell.crash("a", NORMAL) == []
+
+
+def test_a_child_that_an_update_hands_back_still_waits_for_its_group():
+    shell = called_off()
+    assert shell.call(e.ReplaceChild("web")) == e.RequestError("waiting")
+    assert shell.ask(e.StartAfter("", ("web",))) == []
+
+
+def test_a_child_that_an_update_hands_back_is_not_started_beside_its_old_process():
+    shell = Scripted("web")
+    shell.step(e.Call(1, StopChild("web", returns=True)))
+    assert shell.ask(e.StartAfter("", ("web",))) == []
+
+
+@pytest.mark.parametrize(
+    ("child", "options", "blocks"),
+    [
+        (WireChild("a"), {"pool": PoolConfig(1, "")}, False),
+        (WireChild("a"), {"per_key": PerKeyConfig(60.0, 1)}, False),
+        (WireChild("a", health=HealthConfig()), {}, True),
+        (WireSupervisor("a", (slow("db"),)), {}, False),
+        (WireSupervisor("a", (slow("db", autostart=False), WireChild("web"))), {}, True),
+    ],
+)
+def test_a_start_blocks_the_supervisor_unless_it_may_be_slow(child, options, blocks):
+    shell = Shell(child, **options)
+    shell.step(e.Begin())
+    assert shell.machine.idle != blocks
