@@ -78,3 +78,12 @@ def test_a_writer_does_not_rest_while_another_follower_is_behind() -> None:
     node = Node().serving()
     node.take(AWAY)
     assert ticks(node, 20)[-1][0] < 100 + 21 * COMMIT_SECONDS
+
+
+def test_only_a_follower_whose_node_is_away_is_unreachable(node: Node) -> None:
+    node.take(AWAY, NodeChanged("stranger", unreachable=True))
+    is_unreachable = node.writer.followers.is_unreachable
+
+    assert list(filter(is_unreachable, ("f1", "f4", "stranger"))) == ["f4"]
+    node.take(BACK)
+    assert not is_unreachable("f4")

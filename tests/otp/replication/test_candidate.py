@@ -5,7 +5,12 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from otp.replication.candidate import take_over_order
+from otp.replication.candidate import (
+    EARLY_SECONDS,
+    FIRST_START_SECONDS,
+    HAND_OVER_SECONDS_MAX,
+    take_over_order,
+)
 from otp.replication.events import (
     CopyDown,
     Dismissed,
@@ -18,6 +23,7 @@ from otp.replication.events import (
     Tick,
     Watch,
 )
+from otp.replication.follower import FollowerMachine
 from otp.replication.messages import (
     RECOVERY_EPOCHS,
     Leave,
@@ -28,6 +34,7 @@ from otp.replication.messages import (
     Record,
     WriterHeartbeat,
 )
+from otp.replication.takeover import next_epoch
 from tests.otp.replication.copies import INC, KEY, NODE, RECORD, Copy
 
 OTHERS = ("w", "f2", "f3", "f4")
@@ -224,3 +231,107 @@ def test_far_from_the_store_it_yields_once_to_a_copy_that_has_its_vote() -> None
 
     assert copy.take(Tick(), now=100.9) == []
     assert copy.take(Tick(), now=101.1) == [Send(OTHERS, QUESTION)]
+
+
+def test_it_does_not_ask_early_by_the_record_of_an_older_epoch() -> None:
+    copy = far_copy()
+    copy.take(Prepare(KEY, 3, "f2"))
+
+    assert copy.take(CopyDown("f2")) == [GetRecord()]
+
+
+def test_a_copy_that_must_replay_its_log_asks_after_all_others() -> None:
+    second = msgspec.structs.replace(RECORD, members=("w", "f2", NODE, "f3", "f4"))
+    copy = far_copy()
+    copy.follower.candidate.behind = True
+
+    assert copy.take(CopyDown("w"), RecordRead(second)) == [GetRecord()]
+    assert copy.take(Tick(), now=100.405) == []
+    assert copy.take(Tick(), now=100.415) == [Send(OTHERS, QUESTION)]
+
+
+@pytest.mark.parametrize(("place", "is_near"), [(1, True), (2, True), (3, False)])
+def test_the_first_two_followers_are_near_in_line(place: int, is_near: bool) -> None:
+    record = msgspec.structs.replace(RECORD, members=(*OTHERS[:place], NODE, *OTHERS[place:]))
+
+    assert far_copy(record).follower.candidate.near_in_line == is_near
+
+
+@pytest.mark.parametrize(("epoch", "now"), [(2, 100 + EARLY_SECONDS), (3, 100.0)])
+def test_an_early_request_gets_no_vote_if_it_is_old_or_of_another_epoch(
+    epoch: int, now: float
+) -> None:
+    copy = Copy()
+    copy.take(PreVote(KEY, epoch, "f2"))
+
+    assert copy.replies(CopyDown("w"), now=now) == []
+
+
+def test_a_copy_without_a_log_says_so_instead_of_voting() -> None:
+    assert Copy(voter=False).replies(PreVote(KEY, 2, "f2")) == [NoCopy(KEY, 2, NODE, INC)]
+
+
+# --- a new log, a hand-over, a recovery --------------------------------------------------------
+
+
+def test_a_new_log_is_left_to_its_chosen_writer_for_a_while() -> None:
+    new = msgspec.structs.replace(RECORD, status="pending")
+    own = next_epoch(new, writer=NODE, owner="creator")
+    assert TakeOverNow(own) in Copy(voter=False).take(RecordRead(own))
+
+    copy = Copy(voter=False)
+    copy.take(RecordRead(new), CopyDown("w"), RecordRead(new))
+    assert TakeOverNow(new) not in copy.take(Tick(), now=99.9 + FIRST_START_SECONDS)
+    assert TakeOverNow(new) in copy.take(Tick(), now=100 + FIRST_START_SECONDS)
+
+
+HANDED_OVER = next_epoch(RECORD, writer=NODE, owner="w for f1")
+
+
+def test_a_successor_waits_for_the_hand_over_but_not_for_ever() -> None:
+    copy = Copy()
+    read = RecordRead(HANDED_OVER)
+
+    assert copy.take(read) == []
+    assert copy.follower.waiting
+    assert copy.take(read, now=99.9 + HAND_OVER_SECONDS_MAX) == []
+    assert copy.replies(read, now=100 + HAND_OVER_SECONDS_MAX) == [PreVote(KEY, 3, NODE)]
+
+
+def test_a_successor_does_not_wait_for_a_hand_over_that_cannot_come() -> None:
+    assert lost().replies(RecordRead(HANDED_OVER))
+    assert Copy().replies(RecordRead(msgspec.structs.replace(HANDED_OVER, epoch=4)))
+    assert Copy().replies(RecordRead(msgspec.structs.replace(HANDED_OVER, owner="f1#1")))
+
+
+def test_the_empty_copy_from_which_a_log_is_recovered_reports_no_lost_quorum() -> None:
+    record = msgspec.structs.replace(HANDED_OVER, status="pending", prev=(NODE,), owner="recover")
+
+    assert LostQuorum((NODE,)) not in Copy(voter=False).take(RecordRead(record))
+
+
+def test_the_writer_of_a_recovered_log_is_obeyed_only_after_a_look_at_the_record() -> None:
+    copy = Copy()
+    record = msgspec.structs.replace(RECORD, epoch=2 + RECOVERY_EPOCHS)
+    prepare = Prepare(KEY, record.epoch, "w")
+
+    assert copy.take(prepare, prepare) == [GetRecord()]
+    assert copy.take(prepare, now=100.1) == [GetRecord()]
+    assert copy.replies(RecordRead(record), prepare, now=100.2)
+
+
+def test_a_record_without_incarnations_replaces_no_copy() -> None:
+    assert Copy().take(RecordRead(msgspec.structs.replace(RECORD, incarnations={}))) == []
+
+
+def test_a_new_process_monitors_the_writer_of_the_first_epoch() -> None:
+    first = msgspec.structs.replace(RECORD, epoch=1, status="pending")
+
+    assert Watch("w") in Copy(voter=False).take(RecordRead(first))
+
+
+def test_a_writer_can_be_lost_before_any_record_was_read() -> None:
+    restarted = FollowerMachine(key=KEY, node=NODE, log=Copy().memory)
+    restarted.step([Prepare(KEY, 2, "w")], 100.0)
+
+    assert restarted.step([CopyDown("w")], 100.0) == [GetRecord()]

@@ -7,6 +7,7 @@ import pytest
 
 from otp.replication.events import (
     Committed,
+    FollowerInput,
     GetRecord,
     RecordRead,
     Registered,
@@ -192,3 +193,20 @@ def test_an_empty_copy_never_takes_its_incarnation_from_the_record() -> None:
 
     follower.step([Registered(0, done=False, record=record)], 100.2)
     assert follower.copy.incarnation == 0
+
+
+def test_a_burst_from_a_newer_writer_causes_one_read_of_the_record() -> None:
+    copy = joining()
+    newer = append(C, epoch=3)
+
+    assert copy.take(newer, newer).count(GetRecord()) == 1
+    assert GetRecord() in copy.take(newer, now=100.1)
+
+
+@pytest.mark.parametrize("cause", [RecordRead(RECORD), append(C)], ids=["timeout", "first entry"])
+def test_the_short_answer_to_a_repeated_request_does_not_set_it_back(cause: FollowerInput) -> None:
+    copy = joining()
+    assert Join(KEY, 2, NODE, INC, START) in copy.replies(cause, now=101.0)
+    copy.take(adopt(START, *LOG), now=101.0)
+
+    assert copy.replies(adopt(START, LOG[0]), now=101.0) == []

@@ -29,6 +29,7 @@ from otp.replication.messages import (
     NoCopy,
     Prepare,
     Record,
+    Trimmed,
 )
 from tests.otp.replication.writers import (
     ACTIVE,
@@ -218,3 +219,46 @@ def test_a_lost_quorum_is_reported_and_the_writer_never_serves() -> None:
     assert node.take(NoCopy(KEY, 2, "f3", NEW_INC)) == []  # reported once
     assert node.writer.capacity == 0
     assert of(Prepare, node.take(Tick(), now=101.0))  # one may still be reachable
+
+
+def test_a_last_part_without_entries_ends_the_fetch() -> None:
+    node = Node().sealed()
+    node.take(promise("f1", *LONG), promise("f2"), Trimmed(KEY, 2, "f1", LONG[-1].id))
+
+    (barrier,) = of(Append, node.take(part(LONG[-1].id)))
+
+    assert barrier.prev == LONG[-1].id
+
+
+def test_a_claim_ends_when_a_rival_asks_for_promises_in_the_same_epoch() -> None:
+    node = Node()
+    node.take(Tick())
+    rival = Prepare(KEY, 2, "f1")
+
+    assert node.take(Prepare("another/log", 2, "f1"), Prepare(KEY, 1, "f1")) == []
+    assert node.take(rival) == [Follow((rival,))]
+
+
+@pytest.mark.parametrize(("claim", "pause"), [(0.3, 0.3), (2.0, 0.5)])
+def test_far_from_the_store_it_waits_longer_for_promises(claim: float, pause: float) -> None:
+    node = Node()
+    node.take(Tick())
+    node.take(RecordRead(NEXT), now=100 + claim)
+
+    assert node.take(Tick(), now=99.99 + claim + pause) == []
+    assert of(Prepare, node.take(Tick(), now=100.01 + claim + pause))
+
+
+@pytest.mark.parametrize(
+    ("prev", "members"),
+    [(("a", "w", "b"), ("w", "a", "b")), (("w",), MEMBERS)],
+    ids=["other members", "a recovery"],
+)
+def test_a_take_over_undoes_a_pending_change_but_no_recovery(
+    prev: tuple[str, ...], members: tuple[str, ...]
+) -> None:
+    node = Node(record=msgspec.structs.replace(CREATED, prev=prev))
+
+    (swap,) = node.take(Tick())
+
+    assert swap.record.members == members

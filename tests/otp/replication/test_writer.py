@@ -434,6 +434,59 @@ def test_a_copy_that_is_no_member_is_dismissed() -> None:
     assert to("n1", effects) == [Leave(KEY, 2, "w", 1)]
 
 
+def test_a_new_copy_gets_no_entries_before_it_asks_for_the_log() -> None:
+    node = Node().serving()
+
+    assert to("n1", node.take(ChangeMembers(("w", "f1", "n1"), 2), votes("a"))) == []
+
+
+def test_only_copies_without_any_entry_are_requested_again_after_a_pause() -> None:
+    node = Node().serving()
+    node.take(ChangeMembers(("w", "n1", "n2"), 2), ack("n1", 1))
+
+    assert of(StartCopies, node.take(Tick(), now=100.4)) == []
+    assert of(StartCopies, node.take(Tick(), now=100.5)) == [StartCopies(("n2",))]
+
+
+def test_a_copy_that_only_an_earlier_request_wanted_is_dismissed() -> None:
+    node = Node().serving()
+    node.take(ChangeMembers(("w", "f1", "f2", "n1", "n2"), 2), ack("n1", 1))
+
+    effects = node.take(ChangeMembers(("w", "f1", "n2"), 3))
+
+    assert of(Leave, effects) == to("n1", effects) == [Leave(KEY, 2, "w", THEIRS)]
+    assert of(StartCopies, effects) == [StartCopies(("n2",))]
+    assert to("n1", node.take(votes("a"))) == []
+
+
+def test_members_from_an_older_list_of_nodes_are_ignored() -> None:
+    node = Node().serving()
+
+    assert node.take(ChangeMembers(("w", "f1", "f2"), 0)) == []
+    assert of(SwapRecord, node.take(ChangeMembers(("w", "f1", "f2"), 1)))
+
+
+def test_a_new_member_may_lack_only_a_few_entries() -> None:
+    node = Node().serving()
+    node.take(*[votes("a")] * (writer.FILL_ENTRIES_MAX + 2), ChangeMembers(("w", "f1", "n1"), 2))
+
+    assert not of(SwapRecord, node.take(ack("n1", 2)))
+    assert of(SwapRecord, node.take(ack("n1", 3)))
+
+
+def test_a_nearly_complete_member_lacks_only_entries_in_flight(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(progress, "IN_FLIGHT_MAX", 2)
+    node = Node().serving()
+    assert node.writer.followers.nearly_complete() == 2
+
+    node.take(*[votes("a")] * 3, ack("f2", 2))
+
+    assert node.writer.followers.nearly_complete() == 1
+    assert node.writer.followers.most_complete() == "f2"
+
+
 # --- hand-over, and the end --------------------------------------------------------------------
 
 
@@ -598,3 +651,52 @@ def test_an_idle_writer_goes_on() -> None:
     node = Node().serving()
     for second in range(10):
         assert not of(Stopped, node.take(Tick(), now=100.0 + second))
+
+
+def test_a_successor_needs_neither_a_claim_nor_promises() -> None:
+    log = Node(log=LONG).memory
+    successor = writer.WriterMachine(
+        key=KEY, node="w", owner="me", log=log, record=NEXT, barrier=barrier, handed_over=True
+    )
+
+    save, send = successor.step([Tick()], 100.0)
+
+    assert save.promised == 2  # before anyone sees the barrier
+    assert send == Send(OTHERS, Append(KEY, 2, "w", LONG[-1].id, save.entries, 0))
+    assert not of(Stopped, successor.step([Tick()], 101.0))
+    assert not of(Stopped, successor.step([Tick()], 101.1))
+
+
+@pytest.mark.parametrize(("claim", "save", "limit"), [(1.0, 0.0, 4.0), (0.0, 0.5, 4.5)])
+def test_a_far_record_store_or_a_slow_disk_extends_the_wait_for_promises(
+    claim: float, save: float, limit: float
+) -> None:
+    node = Node()
+    node.writer.save_seconds = save
+    node.take(Tick(), now=100 - claim)
+    node.take(RecordRead(NEXT), Tick())
+
+    assert not of(Stopped, node.take(Tick(), now=99.9 + limit))
+    assert of(Stopped, node.take(Tick(), now=100.1 + limit))
+
+
+def test_any_progress_ends_the_stall_of_a_follower() -> None:
+    node = Node().serving()
+    follower = node.writer.followers.progress["f3"]
+    node.take(votes("a"), ack("f1", 2), ack("f2", 2), Tick(), now=101.0)
+    node.take(Tick(), ack("f3", 0), now=110.0)
+    assert follower.is_stalled
+
+    node.take(ack("f3", 1), now=110.0)
+    assert not follower.is_stalled
+    node.take(Tick(), now=111.0)
+    assert not follower.is_stalled
+
+
+def test_the_wait_for_the_last_new_followers_is_no_lost_quorum() -> None:
+    node = created()
+    node.take(Tick())
+    node.take(ack("f1", 1), ack("f2", 1), now=101.4)
+
+    assert not of(Stopped, node.take(Tick(), now=102.3))
+    assert ACTIVATE in node.take(Tick(), now=102.5)
