@@ -317,9 +317,9 @@ class TakeOver:
         """R4: the promise of a copy that lost its log, or cannot be reached, does not count."""
         promise = self.promises.pop(node, None)
         if promise is not None and self.phase == "fetch" and node == self._source:
+            # The fetch began with a bare majority, so at least one more promise is needed now.
             self.phase = "seal"
             self._send_prepare(now)
-            self._choose_log(now)
 
     def _choose_log(self, now: float) -> None:
         """Continues with the best log, as soon as a majority has promised."""
