@@ -42,8 +42,17 @@ IN_MEMORY = pytest.mark.cluster("in memory")
 """Nodes and sites inside the test process. The first choice: see `MemoryCluster`."""
 SHARED = pytest.mark.cluster("shared")
 """Real nodes and sites, for one journey of each feature. No test may stop their processes."""
+IN_MEMORY_AND_SHARED = pytest.mark.parametrize(
+    "cluster",
+    [
+        pytest.param("in memory", marks=IN_MEMORY),
+        pytest.param("shared", marks=[SHARED, pytest.mark.long]),
+    ],
+    indirect=True,
+)
+"""A quick case in memory, and a long one with real sites, which are slow to start."""
 SHARED_NODES = pytest.mark.cluster("shared nodes")
-"""The same without sites."""
+"""The nodes of `SHARED` without sites."""
 KILLS_NODES = pytest.mark.cluster("kills nodes")
 """Real nodes without sites. Each test begins when all of them run again."""
 KILLS_SITES = pytest.mark.cluster("kills sites")

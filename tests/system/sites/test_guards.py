@@ -6,14 +6,13 @@ import pytest
 
 from ballot.requests import HOST
 from otp.testing import eventually
-from tests.system.elections.clusters import SHARED, RealCluster
+from tests.system.elections.clusters import SHARED, SHARED_NODES, RealCluster
 from tests.system.visitors import waits
 from tests.system.visitors.pages import request
 
-pytestmark = SHARED
-
 
 @pytest.mark.long
+@SHARED
 def test_only_the_named_waits_ask_for_a_page_again(cluster: RealCluster) -> None:
     url = cluster.sites.urls["CA"]
     with pytest.raises(pytest.fail.Exception, match="read it once"):
@@ -21,6 +20,7 @@ def test_only_the_named_waits_ask_for_a_page_again(cluster: RealCluster) -> None
     assert waits.answered(lambda: request(url)).status == 200
 
 
+@SHARED_NODES
 def test_no_process_of_the_shared_cluster_can_be_killed(cluster: RealCluster) -> None:
     with pytest.raises(AssertionError, match="use KILLS_NODES or KILLS_SITES"):
-        cluster.kill(HOST, "sites/CA")
+        cluster.kill(HOST, f"nodes/{cluster.nodes[0]}")

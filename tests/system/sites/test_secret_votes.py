@@ -22,8 +22,9 @@ from tests.ballot.log_events import decode_events
 from tests.support.browser import PHONE, check_page, expect
 from tests.system.elections.clusters import (
     IN_MEMORY,
+    IN_MEMORY_AND_SHARED,
     SECONDS_MAX,
-    SHARED,
+    RealCluster,
 )
 from tests.system.visitors import waits
 from tests.system.visitors.officers import Browser, ask_and_agree, officer, verify
@@ -92,7 +93,10 @@ PRIVATE_KEY = re.compile(re.escape(P256) + b".{109}", re.DOTALL)
 def files_of(cluster, names):
     """Yields the content of each file that these communities have, on disk and in memory."""
     own = re.compile(f"(?:^|[/-])(?:{'|'.join(names)})[-./]")
-    for folder in (cluster.run_dir, cluster.data_dir):
+    folders = [cluster.run_dir]
+    if isinstance(cluster, RealCluster):
+        folders.append(cluster.data_dir)
+    for folder in folders:
         for path in folder.rglob("*"):
             if path.is_file() and own.search(str(path.relative_to(folder))):
                 yield path.read_bytes()
@@ -121,7 +125,7 @@ def connected(cluster, vote, names):
     return found
 
 
-@SHARED
+@IN_MEMORY_AND_SHARED
 def test_one_community_connects_nobody_with_a_choice(cluster):
     vote = SecretVote(cluster, 6, motion=False).open()
     vote.cast([[0, 1, 0]])

@@ -36,8 +36,8 @@ from ballot.requests import HOST
 from tests.support.browser import DESKTOP, PHONE, check_page, expect
 from tests.system.elections.clusters import (
     IN_MEMORY,
+    IN_MEMORY_AND_SHARED,
     KILLS_SITES,
-    SHARED,
     AnyCluster,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
@@ -132,7 +132,7 @@ def test_before_the_close_nothing_shows_a_single_ballot(empty_cluster: MemoryClu
     run(cluster, test)
 
 
-@SHARED
+@IN_MEMORY_AND_SHARED
 def test_four_communities_count_the_same_result(cluster: AnyCluster) -> None:
     expected: list[Any] = []
 
@@ -150,7 +150,8 @@ def test_four_communities_count_the_same_result(cluster: AnyCluster) -> None:
         assert get(cluster, site, api, if_none_match=answer.headers["etag"]).status == 304
     page = get(cluster, "NY", f"/elections/{key}")
     assert "a won" in page.text and page.text.count("✓ same result") == len(COMMUNITIES)
-    assert "Counted on one computer" in page.text and "independently" not in page.text
+    if not isinstance(cluster, MemoryCluster):  # its sites act as if on separate machines
+        assert "Counted on one computer" in page.text and "independently" not in page.text
     table = get(cluster, "NY", f"{api}.csv")
     assert table.headers["content-type"] == "text/csv; charset=utf-8"
     assert "a,a,1,7" in table.text

@@ -17,15 +17,17 @@ from typing import Any, ClassVar
 import pytest
 
 import otp
+from ballot.actors import plugins
 from otp.testing import eventually
 from tests.support.ports import ports_in_a_row
 from tests.system.elections.clusters import (
     IN_MEMORY,
+    IN_MEMORY_AND_SHARED,
     SECONDS_MAX,
-    SHARED,
     AnyCluster,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
+from tests.system.elections.plug_ins import LEADER
 from tests.system.visitors import waits
 from tests.system.visitors.pages import request
 
@@ -188,7 +190,16 @@ def _named(page: str) -> str:
     return found[1].lower() if found else ""
 
 
-@SHARED
+@pytest.fixture
+def leader_plug_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gives the nodes in memory the plug-in that real ones find at their start."""
+    module: dict[str, Any] = {}
+    exec(LEADER, module)
+    monkeypatch.setitem(plugins.installed(), "leader", module["Leader"])
+
+
+@IN_MEMORY_AND_SHARED
+@pytest.mark.usefixtures("leader_plug_in")
 def test_nobody_names_the_winner_of_a_void_vote(election: Election) -> None:
     """Neither while it is void, nor during the repeat, nor after it."""
     election.must("create", str(election.folder / "board.yaml"))
