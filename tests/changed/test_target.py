@@ -97,6 +97,7 @@ def files(quick, long, of=2):
     return [f"quick tests: {quick} of {of} files", f"long tests: {long} of {of} files"]
 
 
+@pytest.mark.long
 def test_without_a_record_it_runs_the_mirror_and_does_not_call_that_a_pass(project):
     project.edit("return 2", "return 0")
     assert project.run() == (

@@ -80,13 +80,10 @@ for name, line, code in json.load(sys.stdin):
 """
 
 
-FIRST_PAGES = {"README.md", "docs/otp/getting-started.md"}
-
-
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=() if page in FIRST_PAGES else pytest.mark.long)
+        pytest.param(page, marks=() if page == "README.md" else pytest.mark.long)
         for page in sorted({block.page for block in in_language("python")})
     ],
 )

@@ -80,6 +80,7 @@ def project(tmp_path):
         check.stdout.close()
 
 
+@pytest.mark.long
 def test_it_goes_on_after_a_failure_and_repeats_only_what_has_not_passed(project, tmp_path):
     steps = {
         "a": "echo the cause; test -e ../mended",
@@ -107,6 +108,7 @@ def test_an_optional_step_may_be_left_out_but_must_not_fail(project):
     assert project.run({"a": "false"}, is_optional=True) == (1, {"a": "failed exit code 1"})
 
 
+@pytest.mark.long
 def test_results_count_only_for_their_commit_and_a_clean_tree(project):
     steps = {"a": "true"}
     assert project.run(steps) == (0, {"a": "passed"})
@@ -131,12 +133,13 @@ def test_chosen_steps_are_no_complete_check(project):
     assert project.run(steps, "--table")[0] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "what"),
     [
         ("echo b >code; echo a >code", "code"),
-        pytest.param("touch new", "new", marks=pytest.mark.long),
-        pytest.param(COMMIT, "the commit", marks=pytest.mark.long),
+        ("touch new", "new"),
+        (COMMIT, "the commit"),
     ],
 )
 def test_a_change_during_a_step_voids_it_and_ends_the_check(project, change, what):
@@ -146,14 +149,8 @@ def test_a_change_during_a_step_voids_it_and_ends_the_check(project, change, wha
     assert table == {"a": f"not run {what} changed during the check", "b": "not run not started"}
 
 
-@pytest.mark.parametrize(
-    "number",
-    [
-        signal.SIGKILL,
-        pytest.param(signal.SIGINT, marks=pytest.mark.long),
-        pytest.param(signal.SIGTERM, marks=pytest.mark.long),
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
 def test_a_stopped_check_leaves_no_process_and_continues(project, number):
     steps = {"a": "mkdir ../once", "b": f"test -e ../pid && exit; {HANG}"}
     check = project.start(steps)

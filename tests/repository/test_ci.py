@@ -76,6 +76,7 @@ def has_exited(pid):
         return True
 
 
+@pytest.mark.long
 def test_a_green_run_says_what_it_has_checked_and_skipped(start):
     run = start(
         "*'tests.chaos --seed'*) echo 'it needs root' >&2; exit 77;;"
@@ -100,6 +101,7 @@ def test_a_strict_run_passes_only_without_skipped_steps(start, cases, code):
     assert run.returncode == code
 
 
+@pytest.mark.long
 def test_a_failure_stops_the_step_beside_it_and_all_later_ones(start, tmp_path):
     run = start("'make simulate'*) hang simulators;; 'make test-long'*) after simulators; exit 2;;")
 

@@ -216,6 +216,7 @@ def test_an_extra_or_missing_file_is_named(both, names, cause):
     assert code == 2 and cause in ours and cause in theirs
 
 
+@pytest.mark.long
 def test_the_example_ends_quietly_if_nobody_reads_its_output(tmp_path):
     file = tmp_path / "export.zip"
     file.write_bytes(question(KEYS[0]))

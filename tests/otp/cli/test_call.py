@@ -170,7 +170,9 @@ def test_results_of_classes_that_the_command_cannot_import(
     assert "hidden" not in sys.modules
 
 
-@pytest.mark.parametrize(("ending", "code"), [("closed pipe", 1), ("Ctrl-C", 130)])
+@pytest.mark.parametrize(
+    ("ending", "code"), [("closed pipe", 1), pytest.param("Ctrl-C", 130, marks=pytest.mark.long)]
+)
 def test_items_are_printed_as_they_come_and_leaving_closes_the_generator(
     home: None, on_shared_node: Grow, gate: Gate, ending: str, code: int
 ) -> None:

@@ -208,6 +208,7 @@ def test_fields_and_tracebacks_arrive(caplog):
     assert "ZeroDivisionError" in record.exc_text
 
 
+@pytest.mark.long
 def test_a_large_record_arrives_from_a_python_without_memfd_create(caplog):
     with otp.Executor(1) as executor:
         executor.submit(log_workers.log_without_memfd_create, 100_000).result(SECONDS_MAX)

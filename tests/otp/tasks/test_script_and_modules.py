@@ -352,7 +352,7 @@ PROGRAMS = {
     "libraries": LIBRARIES,
     "actor": ACTOR,
 }
-QUICK = ("sentinels", "subclasses")
+QUICK = ("sentinels",)
 
 
 def run_with_modules(program: str, folder: Path, how: str = "file") -> list[str]:
@@ -650,6 +650,7 @@ with otp.Executor(1) as executor:
 """
 
 
+@pytest.mark.long
 def test_only_a_function_that_names_an_imported_object_is_slow(tmp_path):
     notice, _ = run_with_modules(FULL_SPEED, tmp_path)
 

@@ -143,15 +143,18 @@ assert results == [work()] * 6, results
 """
 
 
+@pytest.mark.long
 def test_the_generators_of_modules_are_those_of_the_worker(tmp_path):
     done = run(tmp_path, EVERYWHERE + GENERATORS)
     assert done.stderr == ""
 
 
+@pytest.mark.long
 def test_a_result_changes_no_class_of_the_program(tmp_path):
     run(tmp_path, EVERYWHERE + LOCAL_CLASSES)
 
 
+@pytest.mark.long
 def test_a_replaced_closure_is_freed_and_a_living_one_keeps_its_state(tmp_path):
     program = """
 import gc, otp
@@ -179,19 +182,14 @@ with otp.Executor(1) as executor:
     run(tmp_path, program)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "use",
     [
         "with otp.Executor(1) as executor: [*executor.map(is_same, range(3))]",
-        pytest.param(
-            "otp.start(otp.Supervisor('root', [otp.ChildSpec('shop', Shop)])).stop()",
-            marks=pytest.mark.long,
-        ),
-        pytest.param(
-            "with otp.start(otp.Supervisor('root', [otp.task_supervisor('tasks')])) as node:\n"
-            "    node.start_task(is_same).result(60)",
-            marks=pytest.mark.long,
-        ),
+        "otp.start(otp.Supervisor('root', [otp.ChildSpec('shop', Shop)])).stop()",
+        "with otp.start(otp.Supervisor('root', [otp.task_supervisor('tasks')])) as node:\n"
+        "    node.start_task(is_same).result(60)",
     ],
     ids=["executor", "actor", "task"],
 )

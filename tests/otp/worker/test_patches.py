@@ -10,6 +10,7 @@ print(other.ready())
 """
 
 
+@pytest.mark.long
 def test_no_other_greenlet_runs_during_a_blocking_poll():
     pytest.importorskip("gevent")
 

@@ -116,23 +116,19 @@ def test_give_up_can_wait(on_shared_node: Grow, otp_expect: Expect) -> None:
 # ---------------------------------------------------------------- essential
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("child", "code"),
     [
         ("command: [sh, -c, 'exit 7'], restart: temporary", 7),
-        *(
-            pytest.param(*case, marks=pytest.mark.long)
-            for case in (
-                ("command: [sh, -c, 'exit 78'], ready: {after: 1m}", 78),
-                ("command: [sh, -c, 'exit 0'], restart: transient", 0),
-                ("command: [sh, -c, 'kill -TERM $$'], restart: temporary", 143),
-                ("command: [sh, -c, 'exit 5']", 5),
-                ("start: 'job:fails', restart: temporary", 1),
-                ("start: 'job:returns', restart: transient", 0),
-                ("command: [sh, -c, 'exit 0'], ready: {after: 1m}", 1),
-                ("command: [/no/such/program]", 127),
-            )
-        ),
+        ("command: [sh, -c, 'exit 78'], ready: {after: 1m}", 78),
+        ("command: [sh, -c, 'exit 0'], restart: transient", 0),
+        ("command: [sh, -c, 'kill -TERM $$'], restart: temporary", 143),
+        ("command: [sh, -c, 'exit 5']", 5),
+        ("start: 'job:fails', restart: temporary", 1),
+        ("start: 'job:returns', restart: transient", 0),
+        ("command: [sh, -c, 'exit 0'], ready: {after: 1m}", 1),
+        ("command: [/no/such/program]", 127),
     ],
     ids=[
         "exit code",

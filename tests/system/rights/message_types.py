@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import re
+from functools import cache
 from pathlib import Path
 
 import msgspec.inspect as types
@@ -37,6 +38,7 @@ def _is_defined_by_otp(cls: type) -> bool:
     return module.startswith("otp.") and hasattr(importlib.import_module(module), cls.__name__)
 
 
+@cache
 def accepted() -> list[tuple[str, int, type]]:
     """Returns (receiver, kind of message, type) for all that is accepted anywhere."""
     unions = [

@@ -262,6 +262,7 @@ def test_no_sheet_is_skipped_silently(tmp_path):
         load_election(file)
 
 
+@pytest.mark.long
 def test_address_space_that_python_has_reserved_does_not_count(tmp_path, monkeypatch):
     """A free-threaded Python reserves 1 GiB at its start."""
     reserve = "import mmap\nreserved = mmap.mmap(-1, 1 << 30, mmap.MAP_PRIVATE, mmap.PROT_READ)\n"

@@ -148,6 +148,7 @@ def test_a_job_and_its_node_end_with_their_site():
     assert not run_dir.exists()
 
 
+@pytest.mark.long
 def test_a_page_that_a_job_makes_has_the_installation_of_its_site():
     club = Installation(alone=True, name="Lindenhof owners")
 

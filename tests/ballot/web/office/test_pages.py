@@ -119,7 +119,7 @@ def hidden_fields(page):
     return {name: html.unescape(value) for name, value in fields}
 
 
-@pytest.mark.parametrize("kind", ["xlsx", "ods"])
+@pytest.mark.parametrize("kind", ["xlsx", pytest.param("ods", marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("answer", "members"),
     [("leave-out", ["Zoe", "Yan", "Una"]), ("keep", ["Zoe", "Yan", "Bo", "Cy", "Una"])],

@@ -100,8 +100,15 @@ def pages():
         yield TEMPLATES.fill("secrecy.html", site=Site("MI"), warning=warning, alone=alone)
 
 
-@pytest.mark.parametrize("width", [PHONE, pytest.param(DESKTOP, marks=pytest.mark.long)])
-def test_members_read_one_language_and_officers_texts(width):
+@pytest.mark.parametrize(
+    ("width", "checks_layout"),
+    [
+        (PHONE, False),
+        pytest.param(PHONE, True, marks=pytest.mark.long),
+        pytest.param(DESKTOP, True, marks=pytest.mark.long),
+    ],
+)
+def test_members_read_one_language_and_officers_texts(width, checks_layout):
     known = {"English"}
     with speaking(MadeUp()):
         shown = [*pages()]
@@ -110,7 +117,8 @@ def test_members_read_one_language_and_officers_texts(width):
         page.set_viewport_size({"width": width, "height": 800})
         for content in shown:
             page.set_content(re.sub(r"<script.*?</script>", "", content, flags=re.DOTALL))
-            check_page(page)
+            if checks_layout:
+                check_page(page)
             texts = map(outside, page.evaluate(OUTSIDE))
             left = {each.strip(" .:") for each in texts if re.search("[A-Za-z]{2}", each)}
             numbers = {*page.locator(".ballot-numbers code").all_text_contents()}
