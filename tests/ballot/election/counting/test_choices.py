@@ -15,7 +15,7 @@ from ballot.election.counting.choices import Choices
 from ballot.election.counting.ranking import first_choices
 from ballot.election.counting.tally import ballots_hash
 from ballot.election.messages import Choice, Rules
-from tests.ballot.samples import definition
+from tests.ballot.samples import definition, ranked
 
 CELLS = st.lists(st.sampled_from(["Zoe", "Ann", "Ann B", "é", "*", "\0", "c1"]), max_size=3)
 CHOICES = st.builds(
@@ -78,3 +78,17 @@ def test_a_different_choice_needs_about_100_bytes():
     tracemalloc.stop()
     assert len(choices) == 1 << 13
     assert size < 150 * len(choices)
+
+
+@pytest.mark.parametrize("size", [0, 1, 16])
+def test_the_hash_from_which_lots_are_drawn_never_changes(size):
+    rows = [("v", ((f"c{number:02}",),), number + 1) for number in range(size)]
+    ballots = {Choice(kind, marks): n for kind, marks, n in reversed(rows)}
+
+    assert ballots_hash(ballots) == sha256(msgspec.msgpack.encode(rows)).hexdigest()[:16]
+
+
+def test_a_mark_is_used_once_by_each_ballot_that_has_it():
+    choices = Choices([(ranked("a b a"), 3), (ranked("a"), 3), (ranked("bc"), 1)])
+
+    assert choices.uses() == {"a": 6, "b": 4, "c": 1}

@@ -98,3 +98,25 @@ def test_a_round_ends_at_the_limit_of_iterations(monkeypatch):
 def test_nobody_wins_without_any_vote():
     found = count(definition(MEEK, seats=3), {spoilt("blank"): 2, spoilt("informal"): 1})
     assert (found.winners, [r.exhausted for r in found.rounds]) == ((), [2])
+
+
+@pytest.mark.parametrize("character", " ,X")
+def test_ballots_move_on_from_the_last_of_many_candidates(character):
+    """In piles, a candidate's number is a character, which must have no other meaning."""
+    names = [chr(0x4E00 + number) for number in range(ord(character))]
+    a, b, c, *others, last = names
+    n = 2 * len(others)
+    ballots = {a + last + c: n + 1, b + last + c: n + 1, c: n, **dict.fromkeys(others, 2)}
+
+    found = meek(ballots, names, seats=3)
+
+    assert [r.elected + r.eliminated for r in found.rounds] == [(a, b), (last,), (c,)]
+
+
+def test_without_a_surplus_the_smallest_lead_is_no_tie():
+    found = meek({"ab": 3, "c": 1, "d": 2})
+    second = found.rounds[1]
+
+    assert second.tally["c"] - second.tally["b"] == STEP
+    assert second.eliminated == ("b",)
+    assert found.ties == ()

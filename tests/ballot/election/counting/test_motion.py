@@ -6,8 +6,8 @@ import pytest
 
 from ballot.cluster.versions import level_of
 from ballot.election.counting.motion import corrected
-from ballot.election.counting.tally import CountInputs, count
-from ballot.election.messages import OpenElection, WithdrawCandidate
+from ballot.election.counting.tally import CountInputs, Shares, count
+from ballot.election.messages import VOTE, Choice, OpenElection, Rules, WithdrawCandidate
 from ballot.election.rules import ballots_counted, count_inputs
 from ballot.files.dataset import exported
 from ballot.files.export.folder import encoded
@@ -21,7 +21,7 @@ from ballot.report.result_page import ResultPage, render
 from ballot.report.result_text import result_text
 from tests.ballot.cli import test_verify
 from tests.ballot.oracle.held_vote import HeldVote
-from tests.ballot.samples import KEY
+from tests.ballot.samples import KEY, definition
 
 FORM = {"title": "A boat?", "method1": "motion", "tie1": "1", "quorum1": "more than 1/2"}
 TIED = ("yes", "no")
@@ -151,3 +151,66 @@ def test_json_has_the_corrected_result_beside_the_signed_one(is_old):
     fields = result_fields(vote.sealed, vote.result())
     assert ("corrected_result" in fields) == ("no" in fields["winners"]) == is_old
     assert [*fields.get("corrected_result", fields)["winners"]] == ["yes"]
+
+
+# --- the rules, one by one ---------------------------------------------------------------------
+
+
+def answers(yes, no, unit=1):
+    return {Choice("v", (("yes",),)): yes * unit, Choice("v", (("no",),)): no * unit}
+
+
+@pytest.mark.parametrize(
+    ("yes", "no", "rules", "winners"),
+    [
+        (4, 2, Rules(threshold="2/3"), ("yes",)),
+        (3, 2, Rules(threshold="2/3"), ("no",)),
+        (2, 2, Rules(threshold="50%"), ("no",)),
+        (4, 5, Rules(majorities=("1/3 of all members",)), ("no",)),
+        (4, 2, Rules(quorum=6), ("yes",)),
+        (4, 1, Rules(quorum=6), ()),
+        (4, 2, Rules(quorums=("6 votes",)), ("yes",)),
+        (4, 1, Rules(quorums=("6 votes",)), ()),
+    ],
+)
+def test_yes_needs_its_quorum_its_majority_and_more_votes_than_no(yes, no, rules, winners):
+    what = definition("motion", rules=rules)
+
+    assert count(what, answers(yes, no), CountInputs(eligible=12)).winners == winners
+
+
+@pytest.mark.parametrize(
+    ("rules", "winners"),
+    [
+        (Rules(), ("no",)),
+        (Rules(majorities=("2/3 of votes",)), ("no",)),
+        (Rules(majorities=("2/3 of members",)), ("yes",)),
+        (Rules(majorities=("3/5 of all members",)), ("yes",)),
+        (Rules(majorities=("2/3 of all members",)), ("no",)),
+        (Rules(majorities=("2/3 of members", "2/3 of votes")), ("no",)),
+        (Rules(quorums=("10 votes", "4 members", "1/2 of all votes")), ("no",)),
+        (Rules(quorums=("11 votes",)), ()),
+        (Rules(quorums=("5 members",)), ()),
+        (Rules(quorums=("2/3 of all votes",)), ()),
+    ],
+)
+def test_each_rule_counts_either_members_or_their_shares(rules, winners):
+    """Three owners with one vote each say yes, and one with seven votes says no."""
+    inputs = CountInputs(eligible=5, shares=Shares(answers(3, 1), votes=20 * VOTE))
+    what = definition("motion", rules=rules)
+
+    assert count(what, answers(3, 7, VOTE), inputs).winners == winners
+
+
+def test_a_majority_of_votes_needs_no_majority_of_members():
+    inputs = CountInputs(shares=Shares(answers(1, 3)))
+
+    assert count(definition("motion"), answers(7, 3, VOTE), inputs).winners == ("yes",)
+
+
+def test_a_motion_without_ballots_is_open_and_misses_no_quorum():
+    found = count(definition("motion", rules=Rules(tie="officers")), {})
+
+    assert not found.winners
+    assert not found.undecided
+    assert "quorum" not in " ".join(found.notes)

@@ -152,6 +152,13 @@ def test_scores_become_marks() -> None:
         scores_to_choice({"a": 6}, where)
 
 
+def test_two_places_stay_open_when_only_the_last_of_the_tied_is_out() -> None:
+    found = official("2 2210", "1 0024")
+
+    assert [tie.chosen for tie in found.ties if tie.round == 1] == [("d",), ("c",)]
+    assert len(found.rounds[1].tally) == 2
+
+
 # --- the motion --------------------------------------------------------------------------------
 
 

@@ -155,3 +155,43 @@ def test_every_round_equals_the_naive_one(
         assert sum(r.tally.values()) + r.exhausted == found.ballots
         moved = sum(t.votes for t in r.transfers if t.target is None)
         assert following.exhausted == r.exhausted + moved
+
+
+# --- ties, batches and the last seats ----------------------------------------------------------
+
+BY_EARLIER_ROUNDS = "most-recent-difference-then-lot"
+
+
+def test_the_round_before_decides_who_is_eliminated() -> None:
+    found = stv({"a": 5, "b": 3, "c": 2, "d c": 1}, seats=1, tie=BY_EARLIER_ROUNDS)
+
+    assert found.ties == (Tie(2, ("b", "c"), "eliminated", ("c",), "most-recent-difference"),)
+    assert [r.round for r in found.rounds] == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(
+    "rules", [{}, {"method": "stv-minneapolis", "one_elected_per_stage": True}]
+)
+def test_the_round_before_decides_whose_surplus_moves_first(rules: dict[str, Any]) -> None:
+    ballots = {"a": 6, "b": 7, "c": 6, "d": 6, "e a": 3, "e b": 2}
+
+    found = stv(ballots, "a b c d e", seats=3, tie=BY_EARLIER_ROUNDS, **rules)
+
+    assert found.ties[0] == Tie(2, ("a", "b"), "transferred", ("b",), "most-recent-difference")
+
+
+@pytest.mark.parametrize(("seats", "rounds"), [(2, ["a!", "edc", "b!"]), (3, ["a!", "ed", "b!c!"])])
+def test_a_batch_leaves_one_candidate_for_each_free_seat(seats: int, rounds: list[str]) -> None:
+    ballots = {"a": 30, "b": 8, "c": 4, "d": 2, "e": 1}
+
+    found = stv(ballots, "a b c d e", method=PORTLAND, seats=seats, eliminate="batch")
+
+    assert steps(found) == rounds
+
+
+def test_minneapolis_elects_several_at_once_if_they_fill_the_last_seats() -> None:
+    ballots = {"a b": 6, "a c": 6, "b": 4, "c": 3}
+
+    found = stv(ballots, method="stv-minneapolis", seats=3, one_elected_per_stage=True)
+
+    assert steps(found) == ["a!", "b!c!"]

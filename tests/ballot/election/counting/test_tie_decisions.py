@@ -173,3 +173,13 @@ def test_a_lot_is_drawn_as_before_without_this_rule() -> None:
     ballots = {chosen("v", "a"): 1, chosen("v", "b"): 1}
     counted = count(definition("plurality"), ballots)
     assert [tie.by for tie in counted.ties] == ["lot"] and not counted.undecided
+
+
+@pytest.mark.parametrize(("length", "is_valid"), [(0, False), (1, True), (200, True), (201, False)])
+def test_officers_say_briefly_how_they_have_decided(length: int, is_valid: bool) -> None:
+    decision = TieDecision(("a", "b"), ("b",), f" {'x' * length} ")
+    tied = {chosen("v", "a"): 1, chosen("v", "b"): 1}
+
+    found = count(definition("plurality", rules=OFFICERS), tied, CountInputs(decisions=(decision,)))
+
+    assert found.winners == (("b",) if is_valid else ())

@@ -28,7 +28,7 @@ def test_nobody_is_elected_without_the_turnout(method):
     assert (missed.winners, missed.ties, missed.order) == ((), (), ())
     assert missed.notes == ("The quorum of 10% of all members was not reached.",)
     assert [r.tally for r in missed.rounds] == [r.tally for r in usual.rounds[:1]]
-    assert not any(r.elected or r.eliminated or r.transfers for r in missed.rounds)
+    assert all(r.elected == r.eliminated == r.transfers == () for r in missed.rounds)
 
 
 @pytest.mark.parametrize(
