@@ -30,6 +30,7 @@ from otp.core.system import stacks
 from otp.core.system.descriptors import is_readable
 from otp.core.system.frozen import python_command
 from otp.core.system.linux import kill_quietly, open_pidfd
+from otp.core.system.notify import environ_without_socket
 from otp.spec.tree import Supervisor
 from otp.worker import process_end
 from otp.zygote.template import Template, Workers
@@ -182,7 +183,8 @@ def _become_node(
         for fd in map(int, os.listdir("/proc/self/fd")):
             with suppress(OSError):  # the listing's own descriptor
                 os.set_inheritable(fd, fd <= 2 or fd in fds)
-        os.execve(command[0], [*command, *map(str, (pid, *fds))], importer.with_python_path())
+        environ = importer.with_python_path(environ_without_socket())
+        os.execve(command[0], [*command, *map(str, (pid, *fds))], environ)
     except BaseException:
         traceback.print_exc()
     finally:

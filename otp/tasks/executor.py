@@ -39,6 +39,7 @@ from otp.core import importer, script
 from otp.core.errors import StartError
 from otp.core.marker import new_results
 from otp.core.system.linux import cpu_count
+from otp.core.system.notify import environ_without_socket
 from otp.core.system.requirements import check_can_start
 from otp.spec.tree import Supervisor, task_pool
 from otp.tasks import log_setup, lost_setup, open_streams
@@ -488,7 +489,8 @@ class Executor(futures.Executor):
         program = script.current()
         program.is_quiet = self._last_snapshot.is_quiet
         try:
-            return start(Supervisor("executor", [spec]), preload=preload)
+            tree = Supervisor("executor", [spec])
+            return start(tree, environ=environ_without_socket(), preload=preload)
         finally:
             program.is_quiet = False
 

@@ -25,6 +25,13 @@ _EXTEND = re.compile(rb"^EXTEND_TIMEOUT_USEC=(\d{1,20})$", re.MULTILINE)
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid
 
 
+def environ_without_socket() -> dict[str, str]:
+    """Returns the environment for a pool's node, which must not report the program as ready."""
+    environ = os.environ.copy()
+    environ.pop(VARIABLE, None)
+    return environ
+
+
 def _bindable(address: str) -> str:
     return "\0" + address[1:] if address.startswith("@") else address
 

@@ -306,3 +306,20 @@ def test_other_modes_import_nothing_for_forks(run):
             call(pool, int)
         assert "otp.zygote.template" not in sys.modules
     """)
+
+
+@pytest.mark.parametrize("fork", [True, False])
+def test_a_pool_does_not_report_its_program_as_ready(run, fork):
+    run(f"""
+        import socket
+
+        if __name__ == "__main__":
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+                manager.bind("notify")
+                os.environ["NOTIFY_SOCKET"] = "notify"
+                with otp.ProcessPool(1, fork={fork}) as pool:
+                    pool.apply(os.getpid)
+
+                manager.sendto(b"STATUS=loading", os.environ["NOTIFY_SOCKET"])
+                assert manager.recv(100) == b"STATUS=loading"
+    """)
