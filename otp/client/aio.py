@@ -25,6 +25,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanag
 from contextvars import copy_context
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
+from otp.client import start as blocking_start
 from otp.client.aio_tasks import AsyncTask, AsyncTasks
 from otp.client.async_client import AsyncClient, AsyncLane
 from otp.client.client import forked
@@ -32,7 +33,7 @@ from otp.client.control_connection import CONTROL_SECONDS_MAX, cancelled
 from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
-from otp.client.start import DEFAULT_LOG, StartedNode, launch
+from otp.client.start import StartedNode, launch
 from otp.core.messages import NODE, Address, ClassInsteadOfMessage, Pid, Request
 from otp.core.reports import Report
 from otp.core.requests import ChildInfo, KeysOf, Lookup, Members, Nodes, WhichGroups, whereis
@@ -40,6 +41,9 @@ from otp.spec.tree import Supervisor
 from otp.worker.registry import decode_entries
 from otp.worker.sys import GetState
 from otp.worker.task import SUPERVISOR
+
+# A program that loaded 0.7.0 before an upgrade on disk lacks this constant.
+DEFAULT_LOG: str = getattr(blocking_start, "DEFAULT_LOG", "none")
 
 Ask = Callable[[str, Any], Awaitable[Any]]
 

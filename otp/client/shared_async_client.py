@@ -6,7 +6,7 @@ from asyncio import AbstractEventLoop
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
-from otp.client import async_client
+from otp.client import async_client, older_connections
 from otp.client.async_client import AsyncClient
 from otp.client.shared_client import CLIENTS_MAX
 
@@ -20,9 +20,12 @@ def async_client_for(socket: str, loop: AbstractEventLoop) -> AsyncClient:
     It prefers the loop's connection: on another one, a call could overtake earlier casts.
     """
     found = _opened.get((socket, loop))
-    # A process that loaded 0.7.0 before an upgrade lacks this function.
-    if found is None and hasattr(async_client, "find_in_loop"):
+    if found is not None:
+        return found
+    if hasattr(async_client, "find_in_loop"):
         found = async_client.find_in_loop(socket, loop)
+    else:
+        found = older_connections.find_in_loop(AsyncClient, socket, loop)
     return found or _open(socket, loop)
 
 
@@ -33,7 +36,7 @@ def _open(socket: str, loop: AbstractEventLoop) -> AsyncClient:
     for old_socket, old_loop in list(_opened)[:-CLIENTS_MAX]:
         old = _opened.pop((old_socket, old_loop), None)  # another thread may have been faster
         if old is not None:
-            with suppress(RuntimeError):  # its loop has ended, and so has closed it
+            with suppress(RuntimeError):  # its loop is closed, and runs no callback
                 old_loop.call_soon_threadsafe(old.close)
     return client
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from otp.client import client
+from otp.client import client, older_connections
 from otp.client.client import Client
 
 CLIENTS_MAX = 64
@@ -16,8 +16,10 @@ def client_for(socket: str) -> Client:
 
     It prefers this thread's connection: on another one, a call could overtake earlier casts.
     """
-    # A process that loaded 0.7.0 before an upgrade lacks this function.
-    found = client.find_in_thread(socket) if hasattr(client, "find_in_thread") else None
+    if hasattr(client, "find_in_thread"):
+        found = client.find_in_thread(socket)
+    else:
+        found = older_connections.find_in_thread(Client, socket)
     return found or _open(socket).client
 
 

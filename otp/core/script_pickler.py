@@ -24,6 +24,7 @@ import threading
 import types
 import typing
 import weakref
+from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType
@@ -34,7 +35,7 @@ import cloudpickle
 import msgspec
 from cloudpickle import cloudpickle as by_value
 
-from otp.core import class_hooks, ctypes_classes, local_classes, script
+from otp.core import class_hooks, ctypes_classes, local_classes, pickled, script
 from otp.core.generators import GENERATORS, reduce_generator
 from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
@@ -47,8 +48,11 @@ from otp.core.module_objects import (
     reduce_sentinel,
 )
 from otp.core.newer import reduce_newer
-from otp.core.pickled import Reduced, ReducerChain
+from otp.core.pickled import Reduced
 from otp.core.script import MAIN, Need, Program
+
+# A process that loaded 0.7.0 before an upgrade on disk lacks the faster class.
+_Chain = getattr(pickled, "ReducerChain", ChainMap)
 
 _NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")
 """Caches of a class, and the code of its annotations, which are sent as values instead."""
@@ -123,7 +127,7 @@ _NAME = re.compile(r"[^\W\d]\w*")
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
     """Pickles a value with references to the global variables of scripts."""
 
-    dispatch_table: ClassVar[Any] = ReducerChain(
+    dispatch_table: ClassVar[Any] = _Chain(
         {
             CodeType: _reduce_code,
             WeakKeyDictionary: _reduce_weak_keys,
