@@ -178,9 +178,8 @@ class CodeChange:
         )
         if problem:
             raise UpdateAborted(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
-        if (
-            self._switches_release
-        ):  # before the plan, which only has the children of running supervisors
+        # This comes before the plan, which only has the children of running supervisors.
+        if self._switches_release:
             table = self.releases.table
             yield from self._outgoing.revive(lambda address: table.at(address) is not release)
 

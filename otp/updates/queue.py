@@ -396,9 +396,8 @@ class UpdateQueue:
         """Whether an update takes the place of one that has ended."""
         if update.is_dry_run:
             return False
-        if (
-            earlier.is_deploy_or_rollback
-        ):  # restarting one child does not make up for a failed deploy
+        # Restarting one child does not make up for a failed deploy.
+        if earlier.is_deploy_or_rollback:
             return update.is_deploy_or_rollback or (earlier.info.state != "failed")
         has_failed = earlier.info.state == "failed" and earlier.kind != "scale"
         if has_failed and update.kind == "scale":
