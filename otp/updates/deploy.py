@@ -142,7 +142,8 @@ class Deployer:
             request.setup,
             reuse="none" if force else "newest",
         )
-        if new is table.current and not request.migrate:  # only changed migrations need to run
+        # The code is unchanged, so only changed migrations run, unless `--migrate` asks for all.
+        if new is table.current and not request.migrate:
             changed = {address for address, switch in changes.specs.items() if switch.needs_restart}
             migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
             changes = replace(changes, migrations=migrations)

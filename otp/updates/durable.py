@@ -157,6 +157,7 @@ class DurableSteps:
         if before == after:
             return True
         # The data folder is inside the release folder, so each release would get an empty one.
+        # Without a link, all deploys use the same folder, so data may live there.
         if link and after.startswith(f"{folder}/") and not self._skip_data_check:
             raise UpdateAborted(
                 f"{display_path} would leave its data behind in {before}; stop the node, "

@@ -692,6 +692,7 @@ def _warning(replacement: Replacement, policy: ReplacePolicy, *, in_time: bool) 
         seconds = grace_seconds(old.spec)
         problems.append(f"was still busy after {seconds:g} s (shutdown), so it was told to stop")
     # The old process should have handed over its state, but its successor has not taken it.
+    # `new` is None again once a successor has exited, even one that had taken the state.
     if (
         policy.hands_over
         and old.has_hooks
