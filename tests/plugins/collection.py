@@ -10,12 +10,10 @@ from collections.abc import Generator
 from pathlib import Path
 
 import pytest
-from _pytest.assertion import rewrite
 
 NEW_OBJECTS_MAX = 20_000
 """The garbage collector runs after so many new objects. Python 3.11 runs it after 700."""
 ALL_LONG = re.compile(rb"^pytestmark = (pytest\.mark\.long|\[(\w+, )*pytest\.mark\.long\])$", re.M)
-LOCATED_TYPES = frozenset([*ast.stmt.__subclasses__(), *ast.expr.__subclasses__(), ast.keyword])
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -32,23 +30,6 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     except SyntaxError:  # the line is inside a string
         return None
     return True
-
-
-def nodes_with_locations(root: ast.AST) -> list[ast.AST]:
-    """Returns the nodes of a syntax tree that can have a line number."""
-    nodes = [root]
-    for node in nodes:
-        for value in vars(node).values():
-            if type(value) is list:
-                nodes += [child for child in value if type(child) in LOCATED_TYPES]
-            elif type(value) in LOCATED_TYPES:
-                nodes.append(value)
-    return nodes
-
-
-def pytest_configure() -> None:
-    """Replaces the slow tree walk with which pytest gives line numbers to rewritten assertions."""
-    rewrite.traverse_node = nodes_with_locations
 
 
 @pytest.hookimpl(wrapper=True)

@@ -5,30 +5,9 @@ The profile `quick` draws 20 examples for each property, `medium` 60, and `thoro
 
 from __future__ import annotations
 
-import gzip
-import json
-import sys
-from contextlib import suppress
-
 import pytest
 from hypothesis import HealthCheck, settings
-from hypothesis.internal.charmap import charmap_file
 from hypothesis.internal.conjecture import providers
-
-UTF8_RANGES = ((0, 0xD7FF), (0xE000, sys.maxunicode))
-"""UTF-8 encodes all code points except the surrogates."""
-
-
-def pytest_collection_finish() -> None:
-    """Fills a cache of Hypothesis, which would try to encode each code point in a new clone.
-
-    The file's name contains the version of its format. Hypothesis ignores an incomplete file.
-    """
-    file = charmap_file("codec-v2-utf-8")
-    with suppress(OSError):  # it exists, or the folder is read-only
-        file.parent.mkdir(parents=True, exist_ok=True)
-        with gzip.open(file, "xt", encoding="ascii") as cache:
-            json.dump([UTF8_RANGES, []], cache)
 
 
 @pytest.hookimpl(tryfirst=True)  # before Hypothesis looks for the profile of the command line
