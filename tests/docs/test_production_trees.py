@@ -11,7 +11,7 @@ from tests.docs.pages import ROOT, TEXTS, TREES
 
 NOT_FOR_PRODUCTION = {
     # These teach the defaults, or are meant for a laptop.
-    "README.md": ["A tree decides what a crash restarts"],
+    "README.md": ["Run your programs"],
     "docs/otp/getting-started.md": ["Run a first tree"],
     "docs/otp/testing.md": ["Local development"],
     "docs/otp/deploy.md": ["Deploy in place"],
@@ -26,10 +26,9 @@ NOT_FOR_PRODUCTION = {
     # These show one field or child, which readers add to their own tree.
     "docs/otp/libraries.md": ["Django", "Run code in each worker"],
     "docs/otp/durable-operations.md": ["Schedule backups", "Test a restore"],
-    "docs/otp/durable.md": ["Shards", "After a start or a restore"],
     "docs/otp/kubernetes.md": ["Backups"],
     "docs/otp/logs-and-metrics.md": ["One file per program"],
-    "docs/otp/per-key.md": ["Options", "Other nodes"],
+    "docs/otp/per-key.md": ["Options"],
     "docs/otp/several-machines.md": ["Run Celery beat"],
 }
 """The sections whose trees need no protection. Any other tree does, and so does a new one."""
