@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,8 +18,10 @@ import pytest
 import otp
 from ballot.requests import MANAGER, GetNodeInfo
 from tests.support.earlier import code_of
+from tests.support.orphans import MARK
 from tests.support.ports import ports_in_a_row
 from tests.system.elections.clusters import SECONDS_MAX, wait_for_nodes
+from tests.system.power.processes import kill_marked
 
 ROOT = Path(__file__).resolve().parents[3]
 EARLIER = "dcb899b7bc3d732e8f88a787235941e8bee00c62"
@@ -53,6 +56,7 @@ class MixedCluster:
 
     def __init__(self, folder: Path, records: Path) -> None:
         self._folder = folder
+        self._mark = uuid.uuid4().hex
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         for name, text in (("token", TOKEN), ("authkey", "a secret that all five nodes share")):
             (folder / name).touch(0o600)
@@ -71,6 +75,7 @@ class MixedCluster:
         """Starts nodes, and waits until all five are connected."""
         path = self._folder / "notify"
         environ = {**os.environ, "PYTHONPATH": str(code), "NOTIFY_SOCKET": str(path)}
+        environ[MARK] = f"{environ.get(MARK, '')}/{self._mark}"
         environ.setdefault("BALLOT_QUIET_SECONDS", "3600")  # only the test moves the writer
         environ.pop("PYTHONDONTWRITEBYTECODE", None)  # each process would compile the earlier code
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notified:
@@ -89,6 +94,13 @@ class MixedCluster:
         for process in processes:
             process.send_signal(signal.SIGTERM)
         assert [process.wait(SECONDS_MAX) for process in processes] == [0] * len(names)
+
+    def kill(self) -> None:
+        """Kills all processes."""
+        kill_marked(self._mark)
+        while self._processes:
+            _, process = self._processes.popitem()
+            process.wait(SECONDS_MAX)
 
     def replace(self, name: str, code: Path) -> None:
         self.stop(name)

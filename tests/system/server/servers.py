@@ -20,9 +20,10 @@ from ballot.cluster.node import SERVER_FILE, NodeFile, load_node
 from ballot.cluster.sites import Sites
 from ballot.cluster.topology import parse_node
 from otp.testing import eventually
-from tests.support.orphans import MARK, marked, running
+from tests.support.orphans import MARK, marked
 from tests.support.ports import free_ports
 from tests.system.elections.clusters import SECONDS_MAX, AnyCluster
+from tests.system.power.processes import kill_marked
 from tests.system.visitors.officers import Browser
 
 NAME, CODE = "Lindenhof owners", "LINDENHO"
@@ -138,14 +139,8 @@ class Server(AnyCluster):
         self.power_cut()
 
     def power_cut(self) -> None:
-        """Kills all its processes. They are frozen first, so that none reacts to another's end."""
-        while found := self.processes():
-            for number in (signal.SIGSTOP, signal.SIGKILL):
-                for process in found:
-                    with suppress(psutil.NoSuchProcess):
-                        process.send_signal(number)
-            pids = [process.pid for process in found]
-            eventually(lambda pids=pids: not running(pids), within=SECONDS_MAX)  # type: ignore[misc]
+        """Kills all its processes."""
+        kill_marked(self._mark)
         if self._process is not None:
             self._process.kill()
             self._process.wait()
