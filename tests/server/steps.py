@@ -81,11 +81,14 @@ def reload(guest: Guest) -> None:
 
 
 def oom_kill(guest: Guest) -> None:
-    """When the machine's memory runs out, only the leaking worker dies, and the log says why."""
+    """When memory runs out, the kernel kills only the leaking worker, and the log says why."""
     node = _node_pid(guest)
     error = guest.admin.run("otp call worker leak --timeout 5m", code=1)
     _expect(re.findall(r"Killed process \d+ \((.*?)\)", guest.root.run("dmesg -l err")), ["worker"])
-    assert "out of memory" in error, error
+    if "out of memory" not in error:
+        # The manual allows this only if the machine has stalled for longer than the heartbeat.
+        assert "connection lost" in error, error
+        guest.admin.wait_until("sudo journalctl -u shop | grep 'mailroom.*no heartbeat'")
     guest.admin.wait_until("sudo journalctl -u shop | grep 'shop/worker.*out of memory'")
     guest.admin.wait_until("otp status")
     deposit(guest)
