@@ -22,6 +22,7 @@ from ballot.cluster.topology import EMBEDDED_MAX, EMBEDDED_MIN
 from ballot.demo.demo import KILLS, DemoOptions, run_demo
 from ballot.election.counting.tally import METHODS
 from ballot.files.export.folder import SAMPLE
+from otp.core.system.extras import install_command
 
 DEMO = """Run an election on eight nodes on this machine. Many clients cast ballots while some
 processes are killed with kill -9. The demo then counts the ballots and checks that none were
@@ -184,7 +185,7 @@ def _cluster(arguments: argparse.Namespace) -> int:
 def _print_sites(cluster: Cluster) -> None:
     """Waits for the web sites, and prints their addresses."""
     if not cluster.sites.urls:
-        print("to run the websites, install the `web` extra: pip install '.[web]'", flush=True)
+        print(f"to run the websites, install the `web` extra: {install_command('web')}", flush=True)
         return
     cluster.sites.join()
     print("web sites, one for each community:")

@@ -23,6 +23,7 @@ from ballot.server.folder import MAIL_FILE, announce, is_set_up, open_folder
 from ballot.server.options import ServerOptions, caddy_lines, public_address
 from ballot.server.service import as_service_user, server_unit
 from ballot.server.start import check_no_twin, check_ports, mail_settings, run_server
+from otp.core.system.extras import install_command
 
 EXAMPLES = """examples:
   ballot serve --url https://vote.club.example --name "Lindenhof owners" --dir ~/votes
@@ -63,7 +64,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 
 def _run(arguments: argparse.Namespace) -> int:
     if not installed():
-        raise ConsoleError("a server needs the `web` extra: pip install '.[web]'")
+        raise ConsoleError(f"a server needs the `web` extra: {install_command('web')}")
     folder = with_home(arguments.dir).resolve()
     try:
         _serve(folder, arguments)

@@ -19,6 +19,7 @@ from ballot.cluster.embedded import find_cluster
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node
 from ballot.cluster.sites import installed
 from ballot.cluster.topology import parse_node
+from otp.core.system.extras import install_command
 
 if TYPE_CHECKING:
     from ballot.web.audit.signatures import Signer
@@ -66,7 +67,7 @@ def _run(arguments: argparse.Namespace) -> int:
     community = arguments.community or parse_node(file.name).data_centre
     port = arguments.port or file.web.port
     if not installed():
-        raise ConsoleError("websites need the `web` extra: pip install '.[web]'")
+        raise ConsoleError(f"websites need the `web` extra: {install_command('web')}")
     with lasting_objects():
         from ballot.web.app import application
         from ballot.web.base.cluster_reader import ClusterReader
@@ -202,7 +203,7 @@ def serve_page(file: Path | None) -> int:
     if file is not None:
         raise ConsoleError("--page does not take a file: drop the file on the page instead")
     if not installed():
-        raise ConsoleError("the page needs the `web` extra: pip install '.[web]'")
+        raise ConsoleError(f"the page needs the `web` extra: {install_command('web')}")
     from ballot.web.base.server import serve
     from ballot.web.office.count_page import PATH, own_page
 

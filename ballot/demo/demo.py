@@ -30,6 +30,7 @@ from ballot.files.reading import FileError
 from ballot.report.result_page import ResultPage
 from ballot.report.trial import Trial
 from ballot.requests import HOST, Outcome
+from otp.core.system.extras import install_command
 
 KILLS = ("writer", "follower", "mailroom", "node", "data-centre")
 BYTES_PER_BALLOT = 2_000
@@ -67,7 +68,7 @@ def run_demo(options: DemoOptions, *, json: bool) -> bool:
     Raises FileError, ClusterError, DemoError and the errors of `Elections.command`.
     """
     if options.play and not sites.installed():
-        raise DemoError("--play needs the `web` extra: pip install '.[web]'")
+        raise DemoError(f"--play needs the `web` extra: {install_command('web')}")
     data = load(options.election)
     total = options.ballots or data.count
     if total > data.count:

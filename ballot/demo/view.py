@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 
 import msgspec
@@ -25,6 +26,7 @@ from ballot.election.counting.result import Round, Tie, Votes
 from ballot.files.dataset import Dataset
 from ballot.report.names import printable
 from otp.copies.copy_requests import CopyStatus
+from otp.core.system.extras import install_command
 
 
 class DemoReport(msgspec.Struct, frozen=True):
@@ -204,7 +206,10 @@ class DemoView:
             self._print(f"[red]{escape(problem)}[/]")
         if not report.heads_equal:
             self._console.print(self._copies(report.heads))
-        if report.page is None:
+        if report.page is None and find_spec("jinja2") is None:
+            self._print("\nTo get the result as a web page too, run this before the next demo:")
+            self._print(escape(install_command("web")))
+        elif report.page is None:
             self._print(f"\nCould not write the result page: {escape(report.page_problem)}")
         else:
             self._print("\nOpen the result in your browser:")

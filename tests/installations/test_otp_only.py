@@ -55,7 +55,8 @@ def test_otp_imports_no_dependency_that_is_left_out():
 def advice(request, tmp_path, monkeypatch):
     """Makes one of the distributions look installed. Returns the right command for each extra."""
     if request.param == "full":
-        return {extra: f"pip install '.[{extra}]'" for extra in EXTRAS}
+        packages = FULL["project"]["optional-dependencies"]
+        return {extra: f"pip install {shlex.join(packages[extra])}" for extra in EXTRAS}
     name = ALONE["project"]["name"]
     lines = [f"Name: {name}", "Version: 1", "Requires-Dist: msgspec"]
     for extra, requirements in EXTRAS.items():

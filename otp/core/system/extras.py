@@ -5,28 +5,35 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from contextlib import suppress
 from typing import Literal
 
-OTP_ONLY = "ballot-otp-only"
-"""The name of the distribution in deploy/otp-only."""
+DISTRIBUTIONS = ("ballot-otp-only", "ballot-otp")
+"""Our names for pip: that in deploy/otp-only, and that of the whole project."""
 
 
 def install_command(extra: Literal["certs", "etcd", "testing", "web"]) -> str:
     """Returns the command that adds an extra to this installation."""
-    from importlib import metadata  # slow to import, and only needed for an error
-
-    try:
-        requirements = metadata.requires(OTP_ONLY) or []
-    except metadata.PackageNotFoundError:
+    requirements = _own_requirements()
+    if not requirements:  # we are not installed, so this is a clone
         return f"pip install '.[{extra}]'"
-    # That command would install the full distribution over this one. Our own name is not on PyPI,
-    # and the user may have no clone, so name the packages of the extra.
+
+    # Our own name is not on PyPI, and the user may have no clone, so name the extra's packages.
     command = _installer()
     for requirement in requirements:
         package, _, marker = requirement.partition(";")
         if shlex.split(marker) == ["extra", "==", extra]:
             command.append(package.strip())
     return shlex.join(command)
+
+
+def _own_requirements() -> list[str]:
+    from importlib import metadata  # slow to import, and only needed for an error
+
+    for name in DISTRIBUTIONS:
+        with suppress(metadata.PackageNotFoundError):
+            return metadata.requires(name) or []
+    return []
 
 
 def _installer() -> list[str]:

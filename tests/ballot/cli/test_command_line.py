@@ -152,7 +152,7 @@ def test_a_demo_on_a_map_says_which_extra_is_missing(
 ) -> None:
     monkeypatch.setattr("ballot.cluster.sites.installed", lambda: False)
     assert main(["demo", "--play"]) == 1
-    assert "pip install '.[web]'" in one_line(capsys.readouterr().err)
+    assert " 'litestar>=" in one_line(capsys.readouterr().err)
 
 
 NODE = """

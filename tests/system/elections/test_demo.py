@@ -71,6 +71,19 @@ def test_two_demos_at_the_same_time_both_pass(tmp_path: Path) -> None:
         assert "No ballot was lost" in out
 
 
+def test_without_the_extra_it_ends_with_a_hint(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text("import sys; sys.modules['jinja2'] = None")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+
+    demo = start(tmp_path, "--ballots", "50", "--kills", "follower")
+    out, error = demo.communicate(timeout=SECONDS_MAX)
+
+    assert (demo.returncode, error) == (0, "")
+    *_, hint, command = out.splitlines()
+    assert hint.startswith("To get the result as a web page")
+    assert command.startswith("pip install ") and "'jinja2>=" in command
+
+
 def test_every_ballot_is_accounted_for_whatever_is_killed(tmp_path: Path) -> None:
     demo = start(tmp_path, "--ballots", "800", "--json")
     out, error = demo.communicate(timeout=SECONDS_MAX)
