@@ -23,6 +23,7 @@ from tests.support.ports import ports_in_a_row
 ROOT = Path(__file__).resolve().parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 START = (ROOT / "docs/otp/getting-started.md").read_text(encoding="utf-8")
+DURABLE = (ROOT / "docs/otp/durable.md").read_text(encoding="utf-8")
 PACKAGES_MAX = 11
 COMMAND_SECONDS_MAX = 110
 
@@ -103,7 +104,7 @@ def check_readme(project):
             assert output == shown or not shown, line
     finally:
         project.run(*shell, "otp stop", codes=None)
-    for script in scripts:
+    for script in [*scripts, examples("python", DURABLE)[0]]:
         (project.folder / "example.py").write_text(script)
         project.run("python", "example.py")
 
