@@ -9,10 +9,12 @@ import contextlib
 import json
 import zipfile
 from collections import Counter
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tests.compat.elections import counting_rules
 from tests.compat.elections.check_votes import Votes
 from tests.compat.elections.checks import check, check_soon, differences, not_in, without_zeros
 from tests.compat.elections.envelopes import vote_secretly, voter
@@ -25,6 +27,8 @@ CHAIR = {
     "Member 8": [{"cleo": 1, "ben": 2}, {"yes": 1}],
 }
 """Member 1 votes again. Then Ann and Ben have 3 first choices each, and second choices decide."""
+CLOSES_MS = int(datetime.fromisoformat("2099-01-31 18:00-12:00").timestamp()) * 1000
+"""The closing time of the draft whose time zone is AoE."""
 
 
 class Meetings:
@@ -70,6 +74,10 @@ class Meetings:
         check("paper: members of a box that was set aside vote again, and count", self.small_box)
         check("paper: an old request enters totals", self.totals)
         check("officers: an archived vote is listed, has minutes, and can be copied", self.archived)
+        if "rules" not in self.expected:  # up to 3b931fd4
+            return
+        check("rules: an open vote is counted by its rules", self.open_with_rules)
+        check("rules: a draft is sealed with its rules and closing time", self.draft_with_rules)
 
     def address(self) -> object:
         found = dict(self.votes.officer(1).open("/office").with_field("email").form().fields)[
@@ -275,6 +283,33 @@ class Meetings:
         )
         paper = officer.press(officer.open(path).with_field("copy"), title="Next year")
         return not_in(dict(paper.form("save").fields)["about2"], clauses)
+
+    # ------------------------------------------------------------ Meek, Bloc STAR and min_turnout
+
+    def open_with_rules(self) -> object:
+        made = self.expected["rules"]["open"]
+        last = counting_rules.question_keys(made["key"])[-1]
+        self.votes.cast(self.here, last, made["link"], **counting_rules.BALLOTS[-1])
+        return self.close_and_compare(made["key"])
+
+    def draft_with_rules(self) -> object:
+        key = self.expected["rules"]["draft"]
+        ben = self.votes.officer(1)
+        ben.press(ben.wait_for(f"/office/{key}", "seal"), "seal")
+        agree(self.votes.officer(0), ben, key, "", "open")
+        links = table(ben, key)
+        last = counting_rules.question_keys(key)[-1]
+        answer = self.ballot_of(last, code_of(links["Member 0"]))
+        if not answer.endswith(f"closes {CLOSES_MS}"):
+            return f"{answer}, not {CLOSES_MS}"
+        for number, choices in enumerate(counting_rules.BALLOTS):
+            self.votes.cast(self.here, last, links[f"Member {number}"], **choices)
+        return self.close_and_compare(key)
+
+    def close_and_compare(self, key: str) -> object:
+        agree(self.votes.officer(0), self.votes.officer(1), key, "", "close")
+        results = [*map(self.result, counting_rules.question_keys(key))]
+        return [*differences(counting_rules.OUTCOMES, results, key)]
 
 
 def lines_in(file: Path, name: str) -> list[object]:

@@ -14,6 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.office.database import OfficeStore
+from tests.compat.elections import counting_rules
 from tests.compat.elections.cluster import Cluster, run
 from tests.compat.elections.envelopes import questions, vote_secretly, voter
 from tests.compat.elections.make_votes import FAR, backup, choose, done, members, seal, sign_in
@@ -75,14 +76,19 @@ class Meetings:
         self.data, self.cluster, self.here = data, cluster, cluster.sites["CA"]
         self.ann, self.ben = (sign_in(self.here, link) for link in officers.values())
 
-    def sealed(self, title: str, people: str, **paper: str | list[str]) -> str:
-        """Returns the key of a new vote. It has two questions if `paper` has `method2`."""
+    def draft(self, title: str, people: str, **paper: str | list[str]) -> str:
+        """Returns the key of a new draft, with a question for each `methodN` in `paper`."""
         page = self.ann.press(self.ann.open("/office"), title=title, copy="")
-        if "method2" in paper:
+        for _ in range(sum(field.startswith("method") for field in paper) - 1):
             page = self.ann.press(page, "add")
-        page = self.ann.press(page, "save", closes=FAR, time_zone="Europe/Berlin", **paper)
+        paper.setdefault("time_zone", "Europe/Berlin")
+        page = self.ann.press(page, "save", closes=FAR, **paper)
         key = page.url.partition("/office/")[2].removesuffix("/members")
         done(self.ann.press(page, text=people), "Yes, continue")
+        return key
+
+    def sealed(self, title: str, people: str, **paper: str | list[str]) -> str:
+        key = self.draft(title, people, **paper)
         seal(self.ben, key)
         return key
 
@@ -364,6 +370,31 @@ class Meetings:
             "tally": {"ann": 2},
         }
 
+    def draft_with_rules(self, title: str) -> str:
+        """A draft of the vote in `counting_rules.py`. Its closing time is in AoE."""
+        people = f"name,email\n{members(0, counting_rules.MEMBERS - 1)}"
+        return self.draft(title, people, secret=[], time_zone="AoE", **counting_rules.FORM)
+
+    def open_with_rules(self, title: str) -> dict[str, Any]:
+        """An open vote from such a draft. `link` is for the last ballot, which is missing."""
+        key = self.draft_with_rules(title)
+        seal(self.ben, key)
+        self.both(key, "open")
+        links = table(self.ann, key)
+        cast = counting_rules.BALLOTS[:-1]
+        for number, choices in enumerate(cast):
+            done(vote(self.here, links[f"Member {number}"], **choices), "in the box")
+        return {"key": key, "link": links[f"Member {len(cast)}"]}
+
+    def final_with_rules(self) -> dict[str, Any]:
+        """A final vote from such a draft. Its exports have format 5."""
+        made = self.open_with_rules("Past posts")
+        key = made["key"]
+        done(vote(self.here, made["link"], **counting_rules.BALLOTS[-1]), "in the box")
+        self.both(key, "close")
+        self.both(key, "certify")
+        return {"key": key, "questions": counting_rules.question_keys(key)}
+
     def exports(self, final: dict[str, Any], *, public: bool = True) -> list[dict[str, str]]:
         """`export.zip` of each question. That of a vote by share is for officers only."""
         found = []
@@ -392,16 +423,25 @@ def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[s
     stewards = make.stewards()  # the first to end: see `archive_first_vote`
     final = [*make.exports(stewards), *make.exports(make.dues()), *make.exports(make.jetty())]
     treasurer = make.treasurer()
+    posts = make.final_with_rules()
     final += [
         *make.exports(treasurer),
+        *make.exports(posts),
         *make.exports(make.auditor()),
         *make.exports(make.lift(), public=False),
     ]
     chair, roof, meeting = make.chair(), make.roof(), make.meeting()
     box, totals = make.small_box("New shed"), make.totals("Wardens")
+    rules = {
+        "final": posts["key"],
+        "open": make.open_with_rules("Present posts"),
+        "draft": make.draft_with_rules("Future posts"),
+    }
     asked = {each["key"]: chair["codes"] for each in chair["questions"]}
     asked |= {each["key"]: each["codes"] for each in (roof, meeting, box)}
     asked |= {key: [code_of(totals["link"])] for key in totals["tallies"]}
+    for key in counting_rules.question_keys(rules["open"]["key"]):
+        asked[key] = [code_of(rules["open"]["link"])]
     votes["voters"] |= voters(cluster, asked)
     votes["definitions"] |= {
         key: definition(make.here, key) for key in (*asked, *(each["key"] for each in final))
@@ -418,6 +458,7 @@ def make_meetings(data: Path, cluster: Cluster, votes: dict[str, Any]) -> dict[s
         "meeting": meeting,
         "box": box,
         "totals": totals,
+        "rules": rules,
         "archived": {"key": stewards["key"], "wording": WORDING},
     }
 

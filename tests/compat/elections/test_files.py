@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.compat.elections import counting_rules
 from tests.compat.elections.checks import differences, without_texts
 from tests.compat.elections.cluster import BALLOT, SECONDS_MAX, run
 from tests.compat.elections.nodes import node, otp
@@ -26,6 +27,15 @@ def test_exports_have_the_same_results(data, expected):
     for name, result in expected["exports"].items():
         found = json.loads(run("count", data / "export" / name, "--json"))
         assert [*differences(without_texts(result), found, name)] == []
+
+
+@pytest.mark.parametrize("archive", archives("", after="3b931fd4"))
+def test_exports_of_format_5_are_counted_by_their_rules(data, expected):
+    keys = counting_rules.question_keys(expected["votes"]["meetings"]["rules"]["final"])
+    for key, outcome in zip(keys, counting_rules.OUTCOMES, strict=True):
+        folder = data / "export" / key.partition("/")[2]
+        assert json.loads((folder / "election.json").read_text())["format"] == "ballot-election/5"
+        assert [*differences(outcome, json.loads(run("count", folder, "--json")), key)] == []
 
 
 @since("104c51b")

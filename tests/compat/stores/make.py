@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.compat.sandbox import sandbox
 from tests.compat.stores.bank import make_bank
 from tests.compat.stores.jobs import make_jobs
+from tests.compat.stores.lasting_logs import make_lasting_logs
 from tests.compat.stores.leases import make_leases
 from tests.compat.stores.market import make_market
 from tests.compat.stores.nodes import wait_until
@@ -28,6 +29,7 @@ def make(target: Path) -> None:
         make_jobs(data / "jobs")
         make_leases(data / "leases")
         make_release_folders(data / "release-folders")
+        make_lasting_logs(data / "lasting-logs")
         final = make_servers(data)
         (data / "stores.json").write_text(json.dumps({"final": final}))
         wait_until(missed)  # the tests expect a job that was due while no node ran
