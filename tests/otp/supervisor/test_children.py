@@ -34,6 +34,7 @@ def ask(table: Children, request: Query, *exited: int, pid_alive: bool = True) -
         ({"max_restarts": "infinity"}, ["invalid_intensity"]),
         ({"max_restarts": True}, ["invalid_intensity"]),
         ({"max_seconds": 0}, ["invalid_period"]),
+        ({"max_seconds": True}, ["invalid_period"]),
         ({"max_seconds": "infinity"}, ["invalid_period"]),
         ({"auto_shutdown": "sometimes"}, ["invalid_auto_shutdown"]),
         ({"max_seconds": 0.25}, []),

@@ -91,3 +91,10 @@ def test_an_exit_that_does_not_count_still_follows_the_restart_type():
     assert shell.crash("web", counts=False) == ["+web"]
     assert shell.reports[-2] == ("child_exited", "web", True)
     assert shell.crash("web", NORMAL, counts=False) == []
+
+
+def test_a_child_without_a_group_is_not_excused_for_its_next_failed_start():
+    shell = Scripted(slow("web"), max_restarts=0).all_ready()
+    shell.crash("web", excuse=EXCUSE)
+    shell.end_pause()
+    assert shell.fail("web") == ["exited"]

@@ -12,6 +12,8 @@ from tests.otp.supervisor.scripted import Scripted
 from tests.otp.supervisor.test_strategy import Shell
 from tests.otp.supervisor.test_strategy_ready import BACKOFF, slow
 
+GIVES_UP = {"strategy": "rest_for_one", "max_restarts": 0, "give_up": 60.0}
+
 
 def test_a_child_that_was_started_by_hand_returns_after_a_failed_restart_of_its_group():
     shell = Scripted(slow("db"), WireChild("job", autostart=False), strategy="rest_for_one")
@@ -52,8 +54,7 @@ def test_a_group_waits_for_a_child_even_if_requests_no_longer_do():
 
 def called_off(**options):
     """Returns a group whose restart was called off, by a stop of `db` during its pause."""
-    limits = {"strategy": "rest_for_one", "max_restarts": 0, "give_up": 60.0}
-    shell = Scripted(slow("db"), "web", "mail", **limits, **options).all_ready()
+    shell = Scripted(slow("db"), "web", "mail", **GIVES_UP, **options).all_ready()
     shell.crash("db")
     shell.ask(TerminateChild("db"))
     return shell
@@ -177,3 +178,66 @@ def test_a_start_blocks_the_supervisor_unless_it_may_be_slow(child, options, blo
     shell = Shell(child, **options)
     shell.step(e.Begin())
     assert shell.machine.idle != blocks
+
+
+def test_the_update_of_a_given_up_child_brings_back_the_siblings_that_ran():
+    shell = Scripted(slow("db"), "web", "mail", **GIVES_UP).all_ready()
+    shell.ask(TerminateChild("web"))
+    shell.crash("db")
+    assert shell.ask(e.ReplaceChild("db")) == ["+db"]
+    assert shell.run(shell.ready("db")) == ["+mail"]
+
+
+def test_the_update_of_a_child_that_pauses_alone_does_not_hold_back_the_queue():
+    shell = Scripted(slow("cache"), slow("db"), "web", max_restarts=0, give_up=60.0)
+    shell.run(shell.ready("cache"))
+    shell.crash("cache")
+    assert shell.ask(e.ReplaceChild("cache")) == ["+cache"]
+    assert shell.run(shell.ready("db")) == ["+web", "started"]
+
+
+def test_an_update_does_not_hold_back_a_group_that_is_already_starting():
+    shell = Scripted(slow("cache"), slow("db"), "web", strategy="rest_for_one").all_ready()
+    shell.crash("db")
+    assert shell.ask(e.ReplaceChild("cache")) == ["-cache", "+cache"]
+    assert shell.run(shell.ready("db")) == ["+web"]
+
+
+@pytest.mark.parametrize("autostart", [False, True])
+def test_a_child_that_is_queued_or_runs_only_on_request_brings_no_group_back(autostart):
+    job = WireChild("job", autostart=autostart)
+    shell = Scripted(slow("cache"), job, "db", "web", production=True, **GIVES_UP)
+    shell.ask(RestartChild("db"))
+    shell.crash("db")
+    shell.ask(TerminateChild("db"))
+    shell.ask(DeleteChild("db"))
+    assert shell.ask(RestartChild("job")) == ["+job"]
+    assert "+web" not in shell.run(shell.ready("cache"))
+
+
+def test_a_child_that_was_ready_delays_startup_when_it_is_given_up():
+    shell = Scripted("db", slow("web"), **GIVES_UP)
+    assert shell.crash("db") == ["-web", "delayed"]
+
+
+def test_a_standby_that_never_restarts_stays_a_standby_when_its_group_stops():
+    shell = Scripted("db", slow("job", restart="never"), **GIVES_UP)
+    shell.run(e.ProcessIgnored(shell.key("job"), standby=True))
+    shell.crash("db")
+    assert shell.machine.is_standby("job")
+
+
+def test_in_parallel_startup_does_not_wait_for_a_restart_that_no_queued_child_needs():
+    shell = Scripted(slow("cache"), slow("db"), parallel=True)
+    shell.run(shell.ready("cache"))
+    shell.crash("cache")
+    assert shell.run(shell.ready("db")) == ["started"]
+
+
+def test_a_failed_update_that_hands_back_no_children_does_not_hold_back_startup():
+    shell = Scripted(slow("cache"), slow("db"))
+    shell.run(shell.ready("cache"))
+    shell.ask(e.ReplaceChild("cache", if_failed="stay"))
+    shell.fail("cache")
+    shell.ask(e.StartAfter("cache", ()))
+    assert shell.run(shell.ready("db")) == ["started"]

@@ -18,7 +18,7 @@ from otp.core.requests import (
 from otp.core.tree import WireChild
 from otp.supervisor import events as e
 from tests.otp.supervisor.scripted import Scripted
-from tests.otp.supervisor.test_strategy import CRASH
+from tests.otp.supervisor.test_strategy import CRASH, Shell
 from tests.otp.supervisor.test_strategy_ready import BACKOFF, slow
 
 
@@ -160,3 +160,57 @@ def test_a_child_that_restarts_on_its_own_is_not_stuck_behind_a_stopped_one():
         shell.crash("cache")
     assert stuck(shell, "cache", "web") == ["web"]
     assert shell.ask(DeleteChild("db")) == ["+web", "started"]
+
+
+def test_a_child_is_not_stuck_behind_one_that_waits_for_its_group():
+    shell = Scripted(slow("db"), "web", "mail", strategy="rest_for_one").all_ready()
+    shell.crash("db")
+    shell.fail("db", counts=False)
+    shell.ask(StopChild("mail", returns=True))
+    shell.ask(e.StartAfter("web", ("mail",)))
+    assert stuck(shell, "mail") == []
+
+
+def test_a_child_behind_a_queued_blocker_awaits_the_first_blocker_and_is_not_stuck():
+    shell = Scripted(slow("db"), "web", "mail")
+    shell.ask(e.StartAfter("web", ("mail",)))
+    assert shell.machine.awaited_siblings()[shell.key("mail")] == ["db"]
+    assert stuck(shell, "mail") == []
+
+
+def test_a_child_is_not_stuck_behind_a_deleted_one():
+    shell = Scripted(slow("db"), "web", strategy="rest_for_one").all_ready()
+    shell.crash("db")
+    for request in (TerminateChild("db"), TerminateChild("web"), DeleteChild("db")):
+        shell.ask(request)
+    block(shell)
+    assert stuck(shell, "new") == []
+
+
+def test_a_request_that_arrives_before_startup_keeps_the_machine_from_being_idle():
+    shell = Shell("web")
+    shell.step(e.Call(1, WhichChildren()))
+    assert not shell.machine.idle
+
+
+def test_a_child_behind_an_ordinary_start_is_not_shown_as_waiting():
+    shell = Shell("db", "web")
+    shell.step(e.Begin())
+    assert not shell.machine.entry("web").waits
+
+
+@pytest.mark.parametrize("web", [WireChild("web"), slow("web")])
+def test_a_retry_stays_pending_during_an_update_until_the_child_starts(web):
+    shell = Scripted(web, max_restarts=0).all_ready()
+    shell.crash("web", excuse="alone")
+    shell.ask(StopChild("web", returns=True))
+    assert shell.machine.pending_retry("web") == shell.last(e.Delay).input
+    shell.step(e.Call(1, e.StartAfter("", ("web",))))
+    assert shell.machine.pending_retry("web") is None
+
+
+def test_the_stop_of_an_update_does_not_overtake_a_final_stop():
+    shell = Scripted("web")
+    shell.step(e.Call(1, StopChild("web")))
+    shell.step(e.Call(2, StopChild("web", returns=True)))
+    assert shell.machine.upcoming("web") is None

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from otp.core.messages import NORMAL, Reason
-from otp.core.requests import RestartChild, StopChild, TerminateChild
+from otp.core.requests import GetChildSpec, RestartChild, StartDynamic, StopChild, TerminateChild
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import events as e
 from otp.supervisor.strategy import RESUMING
@@ -251,3 +252,33 @@ def test_the_timer_of_a_second_process_that_has_crashed_is_ignored():
     shell = Scripted("web")
     fail_trial(shell, start_first=True)
     assert shell.step(shell.last(e.Trial).input) == []
+
+
+def test_a_query_does_not_call_off_the_update_of_a_dynamic_child():
+    shell = Scripted("worker", strategy="simple_one_for_one")
+    pid = shell.call(StartDynamic("first", b"")).pid
+    shell.step(e.Call(1, e.ReplaceChild("first", key=shell.key("first"))))
+    shell.ask(GetChildSpec(pid))
+    assert shell.crash("first", NORMAL) == ["+worker"]
+
+
+def test_an_old_process_that_is_still_stopping_does_not_prevent_an_auto_shutdown():
+    web = WireChild("web", restart="transient", significant=True)
+    shell = Scripted(web, auto_shutdown="all_significant")
+    shell.step(begin_trial(shell, start_first=True))
+    shell.crash("web", NORMAL)
+    assert shell.machine.stopping
+
+
+def test_a_group_restart_does_not_wait_for_the_old_process_of_the_crashed_child():
+    shell = Scripted("web", "mail", strategy="rest_for_one")
+    shell.step(begin_trial(shell, start_first=True))
+    assert shell.crash("web") == ["-mail", "+web", "+mail"]
+
+
+def test_crashes_after_a_failed_update_count_once_a_reload_adds_give_up():
+    shell = Scripted(PROGRAM, max_restarts=0)
+    fail_trial(shell, start_first=True)
+    shell.ask(e.Amend(replace(shell.machine.spec, give_up=60.0), ()))
+    shell.crash("web")
+    assert shell.pauses == [60]

@@ -253,3 +253,25 @@ def test_a_retried_timer_runs_under_its_new_id():
     shard.operate(SettleFailed(0, [("ann", failed.id)], retry=True))
     deliver(shard, *due(shard))
     assert shard.call("ann", "read") == 1 and shard.table.laters == 0
+
+
+def test_a_shard_with_too_many_deferred_calls_still_runs_calls_that_add_none(monkeypatch):
+    shard = MemoryShard()
+    shard.call("ann", "plan", "bob", 0, "deposit", 1)
+    monkeypatch.setattr(commands, "LATERS_MAX", 0)
+    assert shard.call("ann", "deposit", 1) == 1
+
+
+class Snoozer(Box):
+    def snooze(self, names: list[str]) -> None:
+        self.cancel("alarm")
+        for name in names:
+            self.otp.later(Snoozer, "accounts", key=self.otp.key, name=name, after=60).put(name)
+
+
+def test_a_timer_that_is_both_cancelled_and_replaced_makes_room_for_only_one(monkeypatch):
+    monkeypatch.setattr(commands, "TIMERS_MAX", 1)
+    shard = MemoryShard(Snoozer)
+    shard.call("ann", "snooze", ["alarm"])
+    with pytest.raises(otp.Overloaded):
+        shard.call("ann", "snooze", ["alarm", "reminder"])

@@ -283,3 +283,12 @@ def test_a_call_that_has_raised_does_not_count_as_returned_for_its_retry():
 
 def test_a_request_id_expires_even_if_it_looks_like_a_numbered_call():
     assert Table(0, 100.0).has_expired(replace(numbered(0), digest=b"digest"), YEAR)
+
+
+def test_a_merge_removes_a_row_whose_bit_was_already_set(monkeypatch):
+    monkeypatch.setattr(receipts, "UNMERGED_MAX", 1)
+    table = Table(0, 100.0)
+    bit = receipts.CallId(STREAM, 0).returned_bit
+    table.fold(map(encode, [receipts.with_bits(STREAM, None, [bit]), numbered(0)]))
+    table.merge_full_streams()
+    assert table.rows_of({"key"}) == []

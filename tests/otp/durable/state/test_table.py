@@ -148,3 +148,15 @@ def test_calls_that_are_dropped_leave_nothing_in_the_index():
     for call in reversed(calls):
         table.write(Answered(call.key, call.id))
     assert vars(table.calls) == vars(table_with().calls)
+
+
+def test_an_early_sweep_goes_on_although_new_rows_have_raised_its_threshold(monkeypatch):
+    monkeypatch.setattr(limits, "EARLY_ENTRIES_MIN", 1)
+    monkeypatch.setattr(limits, "EARLY_BYTES_PER_ENTRY", 1000)
+    monkeypatch.setattr(limits, "EARLY_SWEEP_BYTES", 1)
+    table = Table(0, REMEMBER, trims_early=True)
+    table.fold(encode(State(key, b"old")) for key in "abcde")
+    table.write(State("f", b"new"))
+    assert Mark not in map(type, sweep(table))
+    table.write(State("f", bytes(10_000)))
+    assert Mark in map(type, sweep(table))

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 import otp
 from otp.durable.requests import EraseKeys, GetImport, ListFailed
 from otp.durable.rows import Answer, Calls, Mark, Retry, State, encode
+from otp.durable.runner import Runner
 from otp.durable.state import commands
 from otp.replication import events as r
 from otp.replication.messages import events_of
@@ -61,6 +62,42 @@ def test_a_step_has_one_turn(shard):
 def test_a_follower_runs_no_call(shard):
     shard.commands.follow()
     assert_no_turn(shard)
+
+
+def test_a_writer_has_work_until_its_log_is_trimmed(shard, monkeypatch):
+    monkeypatch.setattr(commands, "TRIM_ENTRIES_MAX", 1)
+    shard.call("ann", "deposit", 1)
+    shard.table.write(Mark(shard.last))
+    shard.step()
+    assert shard.commands.has_work
+    assert shard.step() == [r.Trim(2)]
+    assert not shard.commands.has_work
+
+
+def test_a_turn_with_nothing_to_merge_does_not_ask_whether_it_may(shard):
+    shard.commands.may_merge_early = Mock()
+    shard.call("ann", "deposit", 1)
+    shard.commands.may_merge_early.assert_not_called()
+
+
+def test_an_empty_batch_is_answered_and_need_not_be_repeated(shard):
+    shard.commands.handle(Calls("front", 0, []), shard)
+    shard.step()
+    assert shard.replies == [[]]
+
+
+def test_deleting_a_key_without_a_state_writes_nothing(shard):
+    last = shard.last
+    shard.call("ann", "close")
+    assert shard.last == last
+
+
+def test_a_call_that_a_hook_prevents_does_not_make_its_key_unreadable(shard, monkeypatch):
+    outcome = commands.Outcome(commands.not_run("a hook has failed"), has_run=False)
+    monkeypatch.setattr(Runner, "run", Mock(return_value=outcome))
+    shard.step(shard.new_call("ann", "read"))
+    assert shard.replies == [[outcome.answer]]
+    assert not shard.commands.unreadable
 
 
 def test_a_new_writer_runs_no_call_until_it_has_read_its_whole_log(shard):
