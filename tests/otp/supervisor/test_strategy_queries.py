@@ -171,11 +171,24 @@ def test_a_child_is_not_stuck_behind_one_that_waits_for_its_group():
     assert stuck(shell, "mail") == []
 
 
-def test_a_child_behind_a_queued_blocker_awaits_the_first_blocker_and_is_not_stuck():
+def test_a_child_behind_a_queued_one_awaits_the_first_blocker_and_is_not_stuck():
     shell = Scripted(slow("db"), "web", "mail")
     shell.ask(e.StartAfter("web", ("mail",)))
     assert shell.machine.awaited_siblings()[shell.key("mail")] == ["db"]
     assert stuck(shell, "mail") == []
+
+
+def test_a_child_whose_update_gave_up_waiting_does_not_wait_for_itself():
+    shell = Scripted(slow("db"), "web", "mail", strategy="rest_for_one").all_ready()
+    for id in ("mail", "web"):
+        shell.ask(StopChild(id, returns=True))
+    shell.crash("db")
+    shell.ask(e.StartAfter("", ("web",)))
+    shell.ask(e.StartAfter("web", ("mail",)))
+
+    shell.run(shell.ready("db"))
+
+    assert all(entry.pid for entry in shell.machine.entries())
 
 
 def test_a_child_is_not_stuck_behind_a_deleted_one():
