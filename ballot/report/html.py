@@ -19,7 +19,6 @@ from ballot.i18n.numbers import number
 from ballot.installation import Installation, current_installation
 from ballot.report.description import description_html
 from ballot.report.names import visible
-from otp.core.system.extras import install_command
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -44,7 +43,7 @@ class PackageMissing(ImportError):
     """Pages need the packages Jinja2 and MarkupSafe, which are not installed."""
 
     def __init__(self) -> None:
-        super().__init__(f"web pages need the extra `web`: {install_command('web')}")
+        super().__init__("web pages need Jinja2, a part of the extra `web`: pip install jinja2")
 
 
 _BREAKS = ("\r", "\n", "\t")

@@ -56,7 +56,7 @@ def test_without_jinja2_the_error_says_what_to_install(
 ) -> None:
     environment.cache_clear()
     monkeypatch.setitem(sys.modules, "jinja2", None)
-    with pytest.raises(PageError, match=r"pip install .*'jinja2>="):
+    with pytest.raises(PageError, match="pip install jinja2"):
         save_page(page, "any")
 
 

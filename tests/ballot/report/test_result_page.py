@@ -178,7 +178,7 @@ def test_without_the_extra_the_error_says_what_to_install(
     environment.cache_clear()
     for name in missing:
         monkeypatch.setitem(sys.modules, name, None)
-    with pytest.raises(PackageMissing, match=r"pip install .*'jinja2>="):
+    with pytest.raises(PackageMissing, match="pip install jinja2"):
         render(page_of("runoff"))
 
 
