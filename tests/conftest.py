@@ -11,6 +11,7 @@ import os
 import signal
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import psutil
@@ -75,6 +76,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if item.get_closest_marker("xdist_group") is None:
             group = "in-memory" if item.path in browser_files else item.path.name
             item.add_marker(pytest.mark.xdist_group(group))
+
+
+@pytest.fixture
+def tmp_path(tmp_path: Path) -> Path:
+    """pytest's folder, without the link `NAMEcurrent` that pytest puts beside it.
+
+    In search of a release link, `otp` follows all links above a project: a thousand, late in a run.
+    """
+    name = tmp_path.name.rstrip("0123456789")
+    tmp_path.with_name(f"{name}current").unlink(missing_ok=True)
+    return tmp_path
 
 
 @pytest.fixture(scope="session", autouse=True)
