@@ -81,6 +81,12 @@ def test_an_invented_table_has_its_known_result(folder, row, monkeypatch, capsys
     check(row, capsys)
 
 
+def test_each_table_has_a_line_with_its_result():
+    for listing in DATA.glob("*/EXPECTED.tsv"):
+        files = {path.name for path in listing.parent.glob("[!.]*")} - {listing.name}
+        assert files == {case.id for case in cases_in(listing.parent)}
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("folder", "row"), real_cases())
 def test_a_real_file_has_its_known_result(folder, row, monkeypatch, capsys):
