@@ -66,7 +66,7 @@ def advice(request, tmp_path, monkeypatch):
     (folder / "METADATA").write_text("\n".join(lines))
     monkeypatch.syspath_prepend(tmp_path)
     marker, installer = {
-        "alone": ("pyvenv.cfg", "pip install"),
+        "alone": ("pyvenv.cfg", f"{shlex.quote(sys.executable)} -m pip install"),
         "pipx": ("pipx_metadata.json", f"pipx inject {tmp_path.name}"),
         "uv": ("uv-receipt.toml", f"uv pip install --python {shlex.quote(sys.executable)}"),
     }[request.param]

@@ -37,9 +37,9 @@ def _own_requirements() -> list[str]:
 
 
 def _installer() -> list[str]:
-    """Returns the command that adds packages here. The shell's pip misses a tool's environment."""
+    """Returns the command that adds packages here. The shell's pip may install elsewhere."""
     if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
         return ["pipx", "inject", os.path.basename(sys.prefix)]
     if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
         return ["uv", "pip", "install", "--python", sys.executable]
-    return ["pip", "install"]
+    return [sys.executable, "-m", "pip", "install"]

@@ -656,7 +656,7 @@ def test_a_dashboard_without_its_packages_says_what_to_install(
 ) -> None:
     monkeypatch.setattr(node_checks, "DASHBOARD_PACKAGES", ("jinja2", "no_such_package"))
     (problem,) = lines(root(node=NodeOptions(web="127.0.0.1:9000")))
-    assert "missing (no_such_package): pip install '" in problem
+    assert "missing (no_such_package): " in problem
     assert "'jinja2>=" in problem
 
 

@@ -195,7 +195,7 @@ def test_pickles_have_the_new_fields_only_if_they_are_set():
 def test_a_cluster_on_etcd_needs_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "etcd3gw", None)
     load(SINGLE, "node: {cluster: {records_file: records}}")
-    with pytest.raises(otp.SpecError, match="the extra `etcd` is not installed: pip install"):
+    with pytest.raises(otp.SpecError, match=r"the extra `etcd` is not installed: .* pip install"):
         load(SINGLE, CLUSTER)
 
 

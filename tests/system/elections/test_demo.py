@@ -81,7 +81,7 @@ def test_without_the_extra_it_ends_with_a_hint(tmp_path, monkeypatch):
     assert (demo.returncode, error) == (0, "")
     *_, hint, command = out.splitlines()
     assert hint.startswith("To get the result as a web page")
-    assert command.startswith("pip install ") and "'jinja2>=" in command
+    assert " -m pip install " in command and "'jinja2>=" in command
 
 
 def test_every_ballot_is_accounted_for_whatever_is_killed(tmp_path: Path) -> None:
