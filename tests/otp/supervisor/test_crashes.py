@@ -136,3 +136,15 @@ def test_frequent_restarts_are_over_after_a_quiet_time(history, count, interval,
 def test_production_is_not_advised_to_a_tree_that_has_it_or_means_to_exit(child, root, is_advised):
     advice = crashes.advice_on_giving_up(WireSupervisor("s", (WireChild("a", **child),), **root))
     assert "`production: true`" in advice if is_advised else advice == ""
+
+
+@pytest.mark.parametrize(
+    ("never_live", "is_frequent"),
+    [([False, False], False), ([False, False, True], False), ([False] * 2 + [True] * 2, True)],
+)
+def test_few_restarts_are_frequent_only_if_the_last_two_were_never_live(never_live, is_frequent):
+    history = CrashHistory()
+    for at, was_never_live in enumerate(never_live):
+        crash(history, "web", at, was_never_live=was_never_live)
+    found = history.restarts.conditions(len(never_live))
+    assert [one.path for one in found] == (["web"] if is_frequent else [])

@@ -98,3 +98,20 @@ def test_a_child_without_a_group_is_not_excused_for_its_next_failed_start():
     shell.crash("web", excuse=EXCUSE)
     shell.end_pause()
     assert shell.fail("web") == ["exited"]
+
+
+@pytest.mark.parametrize("max_restarts", [100, 0], ids=["at_once", "after_a_pause"])
+def test_a_child_that_restarts_alone_is_not_given_up(max_restarts):
+    shell = Scripted("db", "web", strategy="one_for_all", max_restarts=max_restarts)
+    db = shell.machine.entry("db")
+    shell.step(e.ProcessExited(db.key, db.pid, NORMAL, excuse="alone"))
+    assert shell.machine.pending_retry("db") is not None
+    assert not shell.machine.is_stuck(shell.machine.upcoming("db"))
+
+
+def test_a_child_that_resumes_after_a_failed_update_may_use_the_reserved_descriptors():
+    shell = Scripted(slow("web")).all_ready()
+    shell.ask(e.ReplaceChild("web", if_failed="resume"))
+    shell.fail("web")
+    assert shell.end_pause() == ["+web"]
+    assert shell.last(e.StartProcess).restart

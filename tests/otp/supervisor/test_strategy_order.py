@@ -241,3 +241,17 @@ def test_a_failed_update_that_hands_back_no_children_does_not_hold_back_startup(
     shell.fail("cache")
     shell.ask(e.StartAfter("cache", ()))
     assert shell.run(shell.ready("db")) == ["started"]
+
+
+@pytest.mark.parametrize("strategy", ["one_for_one", "rest_for_one", "one_for_all"])
+def test_a_child_without_autostart_restarts_after_its_own_crash(strategy):
+    shell = Scripted(WireChild("job", autostart=False), "web", strategy=strategy)
+    shell.ask(RestartChild("job"))
+    assert "+job" in shell.crash("job")
+
+
+def test_a_parallel_start_still_awaits_the_others_when_it_stops_waiting_for_one():
+    shell = Scripted(WireSupervisor("jobs"), WireSupervisor("web"), parallel=True)
+    assert shell.run(e.StopWaiting(shell.key("jobs"))) == []
+    assert shell.run(shell.ready("jobs")) == []
+    assert shell.run(shell.ready("web")) == ["started"]

@@ -157,3 +157,10 @@ def test_a_kill_abandons_a_restarting_dynamic_child_without_its_old_pid():
     shell.run(shell.ready("first"))
     shell.crash("first")
     assert e.AbandonProcess(1) in shell.step(e.KillSupervisor())
+
+
+@pytest.mark.parametrize(("give_up", "restarts"), [(0.0, False), (0.5, True)])
+def test_an_exit_beyond_the_limit_announces_a_restart_however_short_the_pause(give_up, restarts):
+    shell = Scripted("web", max_restarts=0, give_up=give_up)
+    shell.crash("web")
+    assert ("child_exited", "web", restarts) in shell.reports
