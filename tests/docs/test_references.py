@@ -196,6 +196,7 @@ ENVIRONMENT = re.compile(r"env|environ|environment|getenv|putenv|unsetenv|own_en
 MAY_USE_VARIABLES = re.compile(r"""["'][A-Z][A-Z0-9_]+["']|[( ][A-Z][A-Z0-9_]+=""")
 """Parsing only the files that match saves most of the time."""
 NOT_VARIABLES = {
+    "DEFAULT_LOG",  # a constant that `otp.aio` looks up
     "STORE_NAME",  # an opcode
     "MKL",
     "MT19937",  # a class of numpy
