@@ -46,7 +46,9 @@ from otp.spec.tree import (
 
 def child_problems(place: Place, imports: bool) -> Iterator[LocatedProblem]:
     """Checks one worker or program."""
-    where, spec, parent = place.where, place.spec, place.parent
+    where = place.where
+    spec = place.spec
+    parent = place.parent
     is_template = parent is not None and parent.strategy == "simple_one_for_one"
     yield from field_problems(spec, where)
     yield from parent_problems(place)

@@ -97,7 +97,9 @@ def _dependencies(spec: Supervisor, where: Where) -> Iterator[LocatedProblem]:
 
 def parent_problems(place: Place) -> Iterator[LocatedProblem]:
     """Checks the fields that depend on the supervisor above."""
-    where, spec, parent = place.where, place.spec, place.parent
+    where = place.where
+    spec = place.spec
+    parent = place.parent
     if spec.significant is True and parent is None:
         yield (*where, "significant"), "`significant` has no effect on the root"
     elif spec.significant is True and parent is not None:
