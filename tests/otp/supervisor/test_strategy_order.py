@@ -80,6 +80,15 @@ def test_a_sibling_that_was_stopped_by_request_does_not_return_with_its_group():
     assert shell.run(shell.ready("db")) == ["+mail"]
 
 
+def test_a_group_waits_for_the_update_of_a_child_that_was_restarting_alone():
+    shell = called_off(backoff=BACKOFF)
+    shell.ask(RestartChild("db"))
+    shell.run(shell.ready("db"))
+    shell.crash("db", excuse="alone")
+    assert shell.ask(e.ReplaceChild("db")) == ["+db"]
+    assert shell.run(shell.ready("db")) == ["+web", "+mail"]
+
+
 def test_a_group_restart_also_starts_a_sibling_that_was_stopped():
     shell = Scripted("db", "web", strategy="rest_for_one")
     shell.ask(TerminateChild("web"))
