@@ -259,7 +259,7 @@ def small_calls(quick: bool) -> dict[str, list[float]]:
         for _ in range(repeats(PAIRS)):
             for suffix, pool in pools.items():
                 times[f"tiny{suffix}"].append(tiny_seconds(pool, TINY_QUICK if quick else TINY))
-        for _ in range(PAIRS_QUICK if quick else PAIRS):
+        for _ in range(repeats(PAIRS)):
             for suffix, pool in pools.items():
                 times[f"wait{suffix}"].append(wait_seconds(pool))
                 times[f"first{suffix}"].append(first_seconds(script.name, f"first{suffix}"))
