@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from otp.core.messages import NORMAL
@@ -165,6 +167,61 @@ def test_a_child_that_an_update_hands_back_still_waits_for_its_group():
     shell = called_off()
     assert shell.call(e.ReplaceChild("web")) == e.RequestError("waiting")
     assert shell.ask(e.StartAfter("", ("web",))) == []
+
+
+def test_a_child_that_an_update_hands_back_starts_even_if_others_were_waiting_for_it():
+    shell = Scripted(slow("db"), slow("web"), "mail", give_up=60.0)
+    shell.run(shell.ready("db"))
+    for id in ("web", "db"):
+        shell.ask(StopChild(id, returns=True))
+    shell.ask(e.ReplaceChild("db"))
+    shell.fail("db")
+    assert shell.ask(e.StartAfter("db", ("web",))) == []
+    assert shell.run(shell.ready("db")) == ["+web"]
+    assert shell.run(shell.ready("web")) == ["+mail", "started"]
+
+
+def test_a_child_that_an_update_hands_back_still_sits_out_its_pause():
+    shell = Scripted(slow("db"), "web", max_restarts=0, give_up=60.0)
+    shell.fail("db")
+    shell.ask(StopChild("db", returns=True))
+    assert shell.ask(e.StartAfter("", ("db",))) == []
+    assert shell.end_pause() == ["+db"]
+
+
+def is_starting(shell, id):
+    entry = shell.machine.entry(id)
+    return entry.state == "running" and entry.pid is None
+
+
+def disturb(shell, chance):
+    id = chance.choice("abc")
+    if chance.random() < 0.4:
+        replace = e.ReplaceChild(id, if_failed=chance.choice(["fail", "resume"]))
+        shell.ask(chance.choice([replace, StopChild(id, returns=True), e.StartAfter("", (id,))]))
+    elif is_starting(shell, id):
+        shell.run(shell.ready(id) if chance.random() < 0.7 else shell.failed(id))
+    elif shell.machine.entry(id).pid:
+        shell.crash(id)
+
+
+@pytest.mark.parametrize("strategy", ["one_for_one", "rest_for_one", "one_for_all"])
+def test_all_children_run_in_the_end_once_an_update_has_handed_them_back(strategy):
+    for seed in range(200):
+        chance = random.Random(seed)
+        limits = {"max_restarts": chance.choice([0, 9]), "give_up": 60.0}
+        shell = Scripted(*map(slow, "abc"), strategy=strategy, **limits)
+        for _ in range(12):
+            disturb(shell, chance)
+
+        # The pauses end first, since a retry can interrupt a trial and return it to the update.
+        shell.run(*(effect.input for effect in shell.effects if isinstance(effect, e.Delay)))
+        shell.ask(e.StartAfter("", tuple("abc")))
+        for id in "abc":
+            if is_starting(shell, id):
+                shell.run(shell.ready(id))
+
+        assert all(entry.pid for entry in shell.machine.entries()), f"seed {seed}"
 
 
 def test_a_child_that_an_update_hands_back_is_not_started_beside_its_old_process():
