@@ -34,7 +34,8 @@ time.sleep(300)
 
 def test_a_ready_line_that_is_read_after_the_exit(otp_start, tmp_path):
     broken = tmp_path / "broken"
-    script = f"echo Listening; rm {broken} 2>/dev/null && exit 1; exec sleep 300"
+    # The script looks for the file before it is ready. Otherwise its first run could find it.
+    script = f"rm {broken} 2>/dev/null && echo Listening && exit 1; echo Listening; exec sleep 300"
     worker = otp.ChildSpec("worker", command=["sh", "-c", script], ready={"log": "Listening"})
     tree = otp.Supervisor("root", max_restarts=10, children=[otp.ChildSpec(**BYSTANDER), worker])
     node = otp_start(tree)
