@@ -554,10 +554,19 @@ class WriterMachine:
         known = {self.node, *self.followers.members}
         return tuple(node for node in self._wanted.members if node not in known)
 
-    def _start_missing_copies(self, now: float) -> None:
-        """Asks for the copies of new members that do not have the log yet: they may be gone."""
+    def _unfilled_members(self) -> tuple[str, ...]:
+        """Returns the new members that lack too much of the log, and so hold up the change."""
+        enough = max(1, self.copy.last.position - FILL_ENTRIES_MAX)
         progress = self.followers.progress
-        missing = tuple(node for node in self._new_members() if not progress[node].match)
+        return tuple(node for node in self._new_members() if progress[node].match < enough)
+
+    def _start_missing_copies(self, now: float) -> None:
+        """Asks for the copies that hold up the change, since they may be gone.
+
+        This includes a copy that was filled before. The record does not name it yet, so a node that
+        has restarted does not start it again.
+        """
+        missing = self._unfilled_members()
         if missing and now >= self._start_copies_at:
             self._start_copies_at = now + r.RECORD_SECONDS
             self._effects.append(r.StartCopies(missing))
@@ -566,10 +575,7 @@ class WriterMachine:
         """Takes an epoch with the new members as soon as they have the log."""
         if self._wanted is None or self._next is not None or self.successor or self._owed:
             return
-
-        enough = self.copy.last.position - FILL_ENTRIES_MAX
-        progress = self.followers.progress
-        if any(progress[node].match < max(1, enough) for node in self._new_members()):
+        if self._unfilled_members():
             return
 
         record = change_members(

@@ -440,12 +440,23 @@ def test_a_new_copy_gets_no_entries_before_it_asks_for_the_log() -> None:
     assert to("n1", node.take(ChangeMembers(("w", "f1", "n1"), 2), votes("a"))) == []
 
 
-def test_only_copies_without_any_entry_are_requested_again_after_a_pause() -> None:
+def test_only_copies_that_lack_the_log_are_requested_again_after_a_pause() -> None:
     node = Node().serving()
     node.take(ChangeMembers(("w", "n1", "n2"), 2), ack("n1", 1))
 
     assert of(StartCopies, node.take(Tick(), now=100.4)) == []
     assert of(StartCopies, node.take(Tick(), now=100.5)) == [StartCopies(("n2",))]
+
+
+def test_a_new_copy_that_is_lost_after_it_was_filled_is_requested_again() -> None:
+    node = Node().serving()
+    node.take(ChangeMembers(("w", "n1", "n2"), 2), ack("n1", 1))
+    end = writer.FILL_ENTRIES_MAX + 2
+    node.take(*(votes("a") for _ in range(end - 1)))
+    assert of(SwapRecord, node.take(ack("f1", end), ack("f2", end), ack("n2", end))) == []
+
+    assert of(StartCopies, node.take(Tick(), now=100.5)) == [StartCopies(("n1",))]
+    assert of(SwapRecord, node.take(ack("n1", end), now=100.6))
 
 
 def test_a_copy_that_only_an_earlier_request_wanted_is_dismissed() -> None:
