@@ -8,7 +8,7 @@ from functools import partial
 from ballot.requests import JOURNAL, GetJournalPart, JournalPart
 from otp.copies.copy_server import CopyServer
 from otp.copies.repair import is_same_entry
-from otp.copies.store import StoreError
+from otp.copies.store import StoreCorrupt, StoreError
 from otp.replication.messages import START
 
 CHECK_SECONDS = 5.0
@@ -52,6 +52,8 @@ class JournalRepair:
                     store.replace_entry(entry)
                     outcome = "it was repaired from the journal"
                     self._reported = 0
+                except StoreCorrupt:  # its text says that the copy is moved aside, but it stays
+                    outcome = "it cannot be repaired in place"
                 except StoreError as failure:
                     outcome = str(failure)
         if position != self._reported:
