@@ -27,7 +27,7 @@ from tests.chaos.machines import EXIT_FAILED, NICE, copy_logs
 from tests.chaos.restarts import SILENCE_ROUND_TRIPS_MAX, SILENCE_SECONDS_MAX, Restarts
 from tests.chaos.sleepers import EARLY, SLEEPERS, VOTING_SECONDS, Sleeper
 from tests.chaos.testbed import TOKEN, Testbed, socket_dir
-from tests.chaos.timeline import Seen, examine, explain, measure_pauses, watch
+from tests.chaos.timeline import Seen, examine, examine_once, explain, measure_pauses, watch
 from tests.chaos.wire import Conditions
 from tests.support.mistakes import MistakesFile
 
@@ -132,7 +132,12 @@ async def run(options: argparse.Namespace, conditions: Conditions | None, seed: 
             findings.append(await audit_election(each.key, clients, each.answered))
         findings += await asyncio.gather(*(each.audit(testbed) for each in sleepers))
     except TimeoutError as error:
-        silent = [f"{each.key} ({each.pending} requests)" for each in voters if each.pending]
+        waiting = [each for each in voters if each.pending]
+        await examine_once(testbed, waiting, seen)
+        for each in waiting:
+            each.end_gap()
+
+        silent = [f"{each.key} ({each.pending} requests)" for each in waiting]
         text = str(error) or "no answer from a finished election"
         problems.append(f"no answer from {', '.join(silent)}" if silent else text)
 

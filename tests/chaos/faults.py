@@ -8,7 +8,7 @@ import signal
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 import msgspec
@@ -17,6 +17,7 @@ import otp
 from ballot.client import RETRYABLE
 from ballot.requests import GROUP, slug
 from otp.copies.records import CoordinationError
+from otp.replication.messages import Record
 from tests.chaos import gateway
 from tests.chaos.machines import Machine, cut, heal
 from tests.chaos.testbed import SLEEPY, Testbed, data_centre, pause, socket_dir
@@ -33,8 +34,8 @@ LOST_MAX = 2
 """Copies of one election that may be without memory at the same time."""
 SAFE_SECONDS_MAX = 20.0
 """A fault that would exceed this waits so long for refills, and is omitted then."""
-CHECK_SECONDS = 10.0
-"""After this time, a damaged copy has read its whole log."""
+RESTART_SECONDS = 10.0
+"""After this time, a damaged copy has a new process, which remembers nothing of its log."""
 SIGNAL_SECONDS_MAX = 5.0
 """A node that does not carry out a signal within this time has another fault."""
 MAILROOM = "mailroom"
@@ -231,10 +232,11 @@ class Faults:
     async def _may_lose(self, targets: Sequence[Machines], key: str) -> list[Machines]:
         """Returns the targets without which each election has at least three complete copies."""
         before = dict((await self._testbed.changes()).records)
+        await self._reveal_damage(before)
         incomplete = await self._testbed.incomplete()
         records = dict((await self._testbed.changes()).records)
-        for (damaged, node), at in self._damaged.items():
-            if time.monotonic() - at < CHECK_SECONDS:
+        for damaged, node in self._damaged:
+            if node in records[damaged].members:
                 incomplete.setdefault(damaged, set()).add(node)
 
         def may_lose(machines: Machines) -> bool:
@@ -249,6 +251,18 @@ class Faults:
         return [
             target for target in targets if all(map(self._is_free, target)) and may_lose(target)
         ]
+
+    async def _reveal_damage(self, records: dict[str, Record]) -> None:
+        """Makes damaged copies read their logs. Each counts as lost until it has answered.
+
+        Under steady load, a follower may read its log only once the writer is lost. If it found the
+        damage then, it would be one lost copy too many.
+        """
+        for (key, node), at in list(self._damaged.items()):
+            if node in records[key].members and time.monotonic() - at >= RESTART_SECONDS:
+                with suppress(*RETRYABLE):
+                    if await self._testbed.clients[node].read_copy(key, node, wake=False):
+                        del self._damaged[key, node]
 
     def _single_nodes(self) -> list[Machines]:
         return [(node,) for node in self._testbed.nodes.values() if self._is_free(node)]

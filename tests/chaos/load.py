@@ -138,6 +138,10 @@ class Voters:
                     self._position = max(self._position, position)
             case Outcome(status):
                 self._version = max(self._version, status.version)
+        self.end_gap()
+
+    def end_gap(self) -> None:
+        """Notes the time without an answer: one has come, or the run has stopped waiting."""
         now = time.monotonic()
         if now - self._answered_at > self.longest.seconds:
             self.longest = Gap(now - self._answered_at, self.key, self._answered_at)

@@ -40,11 +40,16 @@ async def examine(
     """Asks the copies of silent elections for their status, until `end`."""
     while not end.is_set():
         await pause(end, SILENT_SECONDS)
-        silent = {each.key for each in voters if each.silent_seconds >= SILENT_SECONDS}
-        records = {each.key: each.record for each in seen if each.key in silent}
-        for key, record in records.items():
-            texts = await asyncio.gather(*(_status(testbed, key, node) for node in record.members))
-            seen.append(Seen(time.monotonic(), key, record, ", ".join(texts)))
+        await examine_once(testbed, voters, seen)
+
+
+async def examine_once(testbed: Testbed, voters: Sequence[Voters], seen: list[Seen]) -> None:
+    """Appends to `seen` what the copies of silent elections say now."""
+    silent = {each.key for each in voters if each.silent_seconds >= SILENT_SECONDS}
+    records = {each.key: each.record for each in seen if each.key in silent}
+    for key, record in records.items():
+        texts = await asyncio.gather(*(_status(testbed, key, node) for node in record.members))
+        seen.append(Seen(time.monotonic(), key, record, ", ".join(texts)))
 
 
 async def _status(testbed: Testbed, key: str, node: str) -> str:
