@@ -79,6 +79,17 @@ def _wait_until_all_run(node):
     eventually(lambda: all(row.state == "running" for row in node.processes()), within=HEAL_SECONDS)
 
 
+def _identities(node):
+    """The OS pid alone is not enough: ten minutes of this test can use up all 32,768 of them."""
+    return {row.path: (row.pid, row.process) for row in node.processes()}
+
+
+def _only_these_are_new(node, before, paths):
+    after = _identities(node)
+    assert [path for path in before if before[path] != after[path]] == paths, (before, after)
+    return True
+
+
 def run(seed, seconds):
     """Returns how many processes have started."""
     with tempfile.TemporaryDirectory() as folder, MistakesFile(), leaves_nothing():
@@ -86,7 +97,7 @@ def run(seed, seconds):
         calm.touch()
         with otp.start(_tree(folder, seed), logs=otp.LogOptions(output="none"), log="none") as node:
             _wait_until_all_run(node)
-            before = {row.path: row.pid for row in node.processes()}
+            before = _identities(node)
             descriptors = max(open_files(node.pid) for _ in range(100))
             programs = [path for path in before if path.startswith("root/")][1:]
 
@@ -100,11 +111,10 @@ def run(seed, seconds):
 
             _wait_until_all_run(node)
             eventually(
-                lambda: not {*map(before.get, programs)} & {row.pid for row in node.processes()},
+                lambda: _only_these_are_new(node, before, programs),
                 within=HEAL_SECONDS,
+                ignoring=(AssertionError,),
             )
-            after = {row.path: row.pid for row in node.processes()}
-            assert [path for path in before if before[path] != after[path]] == programs
             eventually(lambda: open_files(node.pid) <= descriptors, within=HEAL_SECONDS)
         return sum(file.stat().st_size for file in Path(folder).iterdir())
 
