@@ -95,7 +95,7 @@ class CodeChange:
         self.recovery = Recovery(update)
         self.next_step = NextStep(update, releases)
         self._mode: Mode = "deploy" if update.is_deploy_or_rollback else "swap"
-        self._outgoing = OutgoingCode(update, releases)
+        self.outgoing = OutgoingCode(update, releases)
         # Only a deploy or rollback steps into crash loops and gives advice, but not in a dry run.
         self._switches_release = update.is_deploy_or_rollback and not update.is_dry_run
         self._interrupted: set[str] = set()  # the addresses whose supervisor exited in their turn
@@ -109,7 +109,7 @@ class CodeChange:
         """Takes the steps of the update. No release is deleted meanwhile: an undo may need it."""
         with self.releases.holding(), ExitStack() as stack:
             if self._switches_release:
-                stack.enter_context(self._outgoing.excused())
+                stack.enter_context(self.outgoing.excused())
             self.summary.report(previous=self.releases.table.current.name)
             try:
                 with aborting():
@@ -123,7 +123,7 @@ class CodeChange:
                 raise
             # After a real switch, the children that the old code has held up may start at last.
             if self._switches_release and not self.is_unchanged:
-                self._outgoing.retry_migrations()
+                self.outgoing.retry_migrations()
                 yield from self.next_step.await_starts()
             self._report(has_failed=False)
             self.summary.report(step="")
@@ -181,7 +181,7 @@ class CodeChange:
         # This comes before the plan, which only has the children of running supervisors.
         if self._switches_release:
             table = self.releases.table
-            yield from self._outgoing.revive(lambda address: table.at(address) is not release)
+            yield from self.outgoing.revive(lambda address: table.at(address) is not release)
 
     def await_result(
         self, begin: Callable[[Respond], None], *, extension: float = 0.0
@@ -250,7 +250,7 @@ class CodeChange:
             for member in self._swappable(rollout)
             if member.process is None and not member.is_failing
         }
-        self._outgoing.watch(rollout, self._older, fail)
+        self.outgoing.watch(rollout, self._older, fail)
         self.recovery.begin()
         self.next_step.begin()
         self._remember_variables(rollout)
@@ -390,7 +390,7 @@ class CodeChange:
         for _ in range(PASSES_MAX):
             was_down = False
             if self._switches_release:
-                was_down = yield from self._outgoing.revive(rollout.changes)
+                was_down = yield from self.outgoing.revive(rollout.changes)
             stale = self.stale(rollout)
             self.summary.expect(member.display_path for member in stale)
             for batch in _batches(stale):
@@ -436,9 +436,9 @@ class CodeChange:
                 # It may never stay up for a whole turn, so the shared trial has to do.
                 rollout.advance(first.address)
             self._interrupted.add(first.address)
-            yield from self._outgoing.await_stops()
+            yield from self.outgoing.await_stops()
             self._update.check_trial()
-            if not self._outgoing.comes_back(first.supervisor):
+            if not self.outgoing.comes_back(first.supervisor):
                 raise
 
     def _replace_batch(self, rollout: Rollout, batch: Sequence[Member]) -> Steps[None]:

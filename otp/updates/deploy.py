@@ -450,12 +450,16 @@ class Deployer:
         if child.spec is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
         had_finished = child.has_finished
+        was_failing = child.has_failed_start and not had_finished
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._update.work_on(path, "starting")
         with self._releases.override_release(run, new):
             request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
             answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):
+            # A migration outside the release has no old code that could fail again.
+            if was_failing and self._releases.includes(spec):
+                self._code.outgoing.repaired_migrations.add(child.parent.address_of(id))
             self._update.child_updated(path, "finished")
             self._summary.count(self._report.row(path), "migrate")
             return

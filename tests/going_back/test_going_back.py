@@ -41,6 +41,10 @@ def test_a_node_that_is_doomed_before_a_repair_goes_back_offline(seed):
     assert any("$ otp rollback --offline" in step for step in repairs)
 
 
+def test_a_repair_passes_although_the_old_migration_fails_and_its_group_crashes():
+    assert play([882508176])["repairs"]
+
+
 @pytest.mark.long
 def test_many_trees_and_defects_never_lose_the_way_back():
     seen = play([*range(1, 151), 8421500])  # in the last one, nothing retries the old migration

@@ -338,6 +338,52 @@ def test_a_single_crash_of_the_old_code_still_restarts_its_group():
     assert node.finish().state == "done"
 
 
+def starts_after_a_crash(setup, strategy, *, old_migration_fails):
+    """Deploys, and lets the old `worker` crash once after the new migration has passed."""
+    children = (setup, program("worker"), program("web"))
+    app = WireSupervisor("app", children, strategy=strategy, max_restarts=3, **PATIENT)
+    node = Shop(WireSupervisor("shop", (program("front"), app), **PATIENT))
+    node.breaks("migrate" if old_migration_fails else "nothing", "start")
+    node.run(requests.Update("boot", restart=(("app",),)))
+
+    node.updates.begin(requests.Deploy("next"))
+    node.go_on_until(lambda: ("front", "v3") in node.starts)
+    node.go_on_until(lambda: [process.has_started for process in node.processes] == [True] * 3)
+    node.starts.clear()
+    node.spawner.exit(node.supervisors.process_at(("app", "worker")), CRASH)
+
+    assert node.finish().problem == ""
+    assert node.running() == {"front": "v3", "app/worker": "v3", "app/web": "v3"}
+    return node.starts
+
+
+@pytest.mark.parametrize("setup", [migration(), WireSupervisor("setup", (migration(),), **PATIENT)])
+@pytest.mark.parametrize(("fails", "expected"), [(True, []), (False, ["v2"])])
+def test_a_single_crash_repeats_the_old_migration_unless_it_was_failing(setup, fails, expected):
+    starts = starts_after_a_crash(setup, "one_for_all", old_migration_fails=fails)
+
+    assert [release for address, release in starts if address.endswith("migrate")] == expected
+
+
+def test_a_single_crash_behind_a_repaired_migration_still_restarts_the_later_children():
+    starts = starts_after_a_crash(migration(), "rest_for_one", old_migration_fails=True)
+
+    assert starts[:2] == [("app/worker", "v2"), ("app/web", "v2")]
+
+
+def test_a_migration_that_has_failed_only_in_an_earlier_deploy_does_not_split_its_group():
+    node = Shop(nested(migration(), program("worker"), program("web"), strategy="one_for_all"))
+    node.breaks("migrate", "start", releases=("v3",))
+    assert node.run(requests.Deploy("bad")).state == "failed"
+    node.releases.on_disk = "v4"
+    node.updates.begin(requests.Deploy("next"))
+    node.go_on_until(lambda: ("app/worker", "v4") in node.starts)
+
+    node.spawner.exit(node.supervisors.process_at(("app", "web")), CRASH)
+
+    assert node.supervisors.process_at(("app", "worker")).stopping
+
+
 def test_a_step_is_repeated_if_a_child_outside_the_release_restarts_the_supervisor():
     node = Shop(nested(program("web"), program("redis"), root={**PATIENT, "max_restarts": 99}))
     node.breaks("redis")
