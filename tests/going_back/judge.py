@@ -37,6 +37,9 @@ ONLY_READ = ("logs", "events", "ps", "status", "diff", "check", "wait")
 SKIP = ("deploy", "--no-migrate")
 REVERSE = "reverse the newer migration"
 """The only advice that is not a command of `otp`."""
+TOO_LATE = "otp deploy: not running: "
+"""A crash loop has ended the node while the command was starting. Once a node has accepted a
+deploy, its exit gives another message."""
 Words = tuple[str, ...]
 
 
@@ -205,9 +208,14 @@ class Judge:
         self._reach(good[-1], ("rollback",))
 
     def _repair(self) -> None:
-        self.seen["repairs"] += 1
         folder = self._new_release(is_broken=False)
-        self._otp("deploy", folder)
+        text = self._otp("deploy", folder)
+        if TOO_LATE in text and self.releases[self.chain[-1]].defect:
+            self.seen["repairs that came too late"] += 1
+            self.go_back()
+            return
+
+        self.seen["repairs"] += 1
         if self.site.is_up() or self.chain[-1] == max(self.releases):
             if self.chain[-1] != max(self.releases):
                 raise WayBackLost("the deploy of a repair has failed")
