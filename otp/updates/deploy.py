@@ -77,7 +77,13 @@ from otp.updates.deploy_plan import (
 )
 from otp.updates.deploy_report import DeployReport
 from otp.updates.durable import DurableSteps
-from otp.updates.migrations import MigrationWatch, await_run, holding_migrations, skip_failing
+from otp.updates.migrations import (
+    MigrationWatch,
+    await_run,
+    holding_migrations,
+    keeps_failing,
+    skip_failing,
+)
 from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
@@ -450,7 +456,7 @@ class Deployer:
         if child.spec is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
         had_finished = child.has_finished
-        was_failing = child.has_failed_start and not had_finished
+        was_failing = keeps_failing(child)
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._update.work_on(path, "starting")
         with self._releases.override_release(run, new):

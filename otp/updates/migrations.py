@@ -112,7 +112,7 @@ class MigrationWatch:
 
         children = map(self._supervisors.child, addresses)
         # Children are held up now, which is more urgent than the next start of the node.
-        if any(_is_failing(child) or held_up_by(child) for child in children):
+        if any(keeps_failing(child) or held_up_by(child) for child in children):
             condition = "" if failed else "if it fails or is stopped, "
             return (
                 f"{state}; {condition}`otp deploy --no-migrate` starts the children that wait for "
@@ -152,7 +152,7 @@ def skip_failing(update: Update, releases: ReleaseManager) -> Steps[list[str]]:
     blocked = {
         member.supervisor.address
         for member in unfinished
-        if member.address in stopped or _is_failing(member.child)
+        if member.address in stopped or keeps_failing(member.child)
     }
     unfinished = [member for member in unfinished if member.supervisor.address in blocked]
 
@@ -224,5 +224,6 @@ def migrations_of(supervisors: SupervisorRunner) -> Iterator[Member]:
             yield member
 
 
-def _is_failing(child: Child) -> bool:
+def keeps_failing(child: Child) -> bool:
+    """Whether the last run of a migration has failed, and no earlier success still counts."""
     return child.has_failed_start and not child.has_finished
