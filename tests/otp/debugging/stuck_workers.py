@@ -124,6 +124,9 @@ class Busy(otp.Actor):
         for _ in range(3):
             self.otp.spawn(in_task())
 
+    async def enter_loop(self):
+        """A stack has only the tasks of a running loop, and a worker reports its start before."""
+
 
 class NeverStarts(otp.Actor):
     async def on_start(self):

@@ -48,6 +48,7 @@ def test_a_stuck_call(start, capfd, spec, text):
 @long
 def test_a_stopped_worker(start, capfd):
     node = start(otp.ChildSpec("w", w.Busy, heartbeat=0.3))
+    node.ref(w.Busy, "w").enter_loop()
     with node.expect(otp.ChildExited, "root/w"):
         node.kill("w", signal=signal.SIGSTOP)
     assert "in_task" in capfd.readouterr().err

@@ -40,6 +40,8 @@ def test_shows_the_threads_and_tasks_of_each_worker(stack, on_shared_node):
     program = otp.ChildSpec("program", command=["sleep", "300"])
     node = on_shared_node(tree(otp.Pool("pool", w.Busy, size=2), program))
     workers = {row.path: row.pid for row in node.processes() if "/pool/" in row.path}
+    for member in range(2):
+        node.ref(w.Busy, f"pool/{member}").enter_loop()
     done = stack(node, "p*", "--json")
     answers = [*map(json.loads, done.stdout.splitlines())]
     assert done.returncode == 0
@@ -134,6 +136,7 @@ def test_another_user_in_a_pid_namespace(stack, otp_start):
     if problem := isolation.problem():
         pytest.skip(problem)
     node = otp_start(tree(otp.ChildSpec("w", w.Busy, user="nobody")), isolation="pidns")
+    node.ref(w.Busy, "w").enter_loop()
     done = stack(node, "w")
     if "CAP_SYS_PTRACE" in done.stderr:
         pytest.skip(done.stderr)
