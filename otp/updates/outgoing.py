@@ -109,7 +109,7 @@ class OutgoingCode:
         A migration keeps its old code until the commit, even after the new one has passed.
         """
         group = child.parent
-        if group is None or not self.repaired_migrations:
+        if group is None or not self.repaired_migrations or self._update.trial.is_committed:
             return False
         plan = STRATEGIES[group.spec.strategy]([spec.id for spec in group.specs], child.id)
         siblings = [group.address_of(id) for id in plan.stop]

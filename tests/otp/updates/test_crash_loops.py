@@ -371,6 +371,25 @@ def test_a_single_crash_behind_a_repaired_migration_still_restarts_the_later_chi
     assert starts[:2] == [("app/worker", "v2"), ("app/web", "v2")]
 
 
+def test_a_repaired_migration_no_longer_splits_its_group_after_the_commit():
+    staying = (migration(), program("web"))
+    leaving = (program("worker"), program("mailer"))
+    node = Shop(nested(*staying, *leaving, strategy="one_for_all", **PATIENT))
+    node.breaks("migrate", "start")
+    node.run(requests.Update("boot", restart=(("app",),)))
+    tree = nested(*staying, strategy="one_for_all", **PATIENT)
+    node.updates.begin(requests.Deploy("next", tree=tree))
+    node.go_on_until(lambda: node.info.deploy.committed)
+    old = next(one for one in node.processes if release_of(one) == "v2" and not one.stopping)
+    node.starts.clear()
+
+    node.spawner.exit(old, CRASH)
+
+    assert node.finish().problem == ""
+    node.settle()
+    assert node.starts[:2] == [("app/migrate", "v3"), ("app/web", "v3")]
+
+
 def test_a_migration_that_has_failed_only_in_an_earlier_deploy_does_not_split_its_group():
     node = Shop(nested(migration(), program("worker"), program("web"), strategy="one_for_all"))
     node.breaks("migrate", "start", releases=("v3",))
