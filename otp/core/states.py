@@ -134,6 +134,13 @@ def is_down(row: ProcessInfo) -> bool:
     return STATES[name].is_down and (row.autostart or name != "failed")
 
 
+def lacks_tree(rows: Sequence[ProcessInfo]) -> bool:
+    """Returns whether a node has only its own processes: it is importing the app, or is exiting."""
+    roots = sum(row.type == "supervisor" and "/" not in row.path for row in rows)
+    own_roots = any(row.type == "mailroom" for row in rows)
+    return bool(rows) and rows[0].type == "node" and roots <= own_roots
+
+
 def should_run(row: ProcessInfo) -> bool:
     """Returns whether a restart of many children includes this one.
 

@@ -30,6 +30,7 @@ from otp.core.states import (
     has_failed_run,
     is_down,
     is_in_crash_loop,
+    lacks_tree,
     obstacle_to_runs,
     reachable_part,
     state_name,
@@ -166,9 +167,7 @@ def _no_tree(facts: Facts) -> Findings:
 
     The rows decide this, since the tree may start before a later request is answered.
     """
-    roots = sum(row.type == "supervisor" and "/" not in row.path for row in facts.rows)
-    own_roots = any(row.type == "mailroom" for row in facts.rows)
-    if facts.rows and facts.rows[0].type == "node" and roots <= own_roots:
+    if lacks_tree(facts.rows):
         text = "its tree is not running: the node is still importing the app, or is exiting"
         yield facts.rows[0].path, 0.0, f"{text}; if this lasts, look for an import that hangs"
 

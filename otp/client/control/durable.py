@@ -12,6 +12,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.core.errors import NoProcess, OtpError, SupervisorError
 from otp.core.requests import GetChildSpec, NodeInfo, ProcessInfo
+from otp.core.states import lacks_tree
 from otp.core.tree import FRONT, RECORDS, WireSupervisor, walk
 from otp.telemetry.durable_health import GetHealth, Health
 
@@ -54,11 +55,17 @@ def running(
 def all_children(control: ControlConnection) -> tuple[dict[str, WireSupervisor], list[str]]:
     """Returns the running durable children by address, and the stopped children that have some."""
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    if lacks_tree(rows):
+        raise OtpError("the tree of this node is not running; see `otp status`")
+    paths = {row.path for row in rows}
     children: dict[str, WireSupervisor] = {}
     stopped: list[str] = []
     for row in (row for row in rows if row.type == "supervisor"):
         target = find(rows, row.path)
         if not isinstance(spec := _group_spec(control, target), WireSupervisor):
+            # Its supervisor has exited since the rows were read. A backup must not leave it out.
+            if target.supervisor and {f"{row.path}/{RECORDS}", f"{row.path}/{FRONT}"} <= paths:
+                stopped.append(row.path)
             continue
         if row.state != "running":
             if spec.durable or any(above.durable for _, _, above in walk(spec)):

@@ -10,7 +10,9 @@ from functools import partial
 import pytest
 
 import otp
+from otp.client.control_connection import ControlConnection
 from otp.client.keys import Listing, ListStates
+from otp.core.requests import GetChildSpec
 from otp.durable.backup import archive
 from otp.durable.backup.lines import lines_of, rows_in
 from otp.durable.requests import BeginImport, EndImport, ImportRows, ReadSnapshot, TakeSnapshot
@@ -171,6 +173,26 @@ def test_an_export_keeps_versions_names_order_and_failures():
 def two_children(folder, shards):
     other = otp.ChildSpec("other", Account, durable={"dir": folder / "other", "shards": 1})
     return bank(folder / "accounts", Account, other, shards=shards)
+
+
+@pytest.mark.long
+def test_no_backup_leaves_out_a_child_that_exits_as_it_begins(
+    otp_start, folder, tmp_path, monkeypatch
+):
+    other = otp.ChildSpec("other", Account, durable={"dir": folder / "other", "shards": 1})
+    node = otp_start(bank(folder / "accounts", Account, otp.Supervisor("inner", [other])))
+    ask = ControlConnection.ask
+
+    def ask_after_exit(control, request, **options):
+        if request == GetChildSpec("other"):
+            node.terminate_child("/", "inner")
+        return ask(control, request, **options)
+
+    monkeypatch.setattr(ControlConnection, "ask", ask_after_exit)
+    done = on(node, "durable", "--backup", tmp_path / "all.zip")
+
+    is_one_line(done, 1, "root/inner/other has durable data")
+    assert not (tmp_path / "all.zip").exists()
 
 
 @pytest.mark.long

@@ -9,6 +9,8 @@ import pytest
 import otp
 from otp.node.node import ZYGOTE_EXITS_MAX, ZYGOTE_EXITS_SECONDS, NodeProcess
 from otp.testing import eventually
+from tests.otp.durable.commands import on
+from tests.otp.programs import is_one_line
 
 
 @pytest.mark.parametrize(("interval", "gives_up"), [(1, True), (ZYGOTE_EXITS_SECONDS / 2, False)])
@@ -43,3 +45,33 @@ def test_no_zygote_passes_the_socket_of_systemd_on_to_its_workers(otp_start, tmp
         node.stop()
 
     assert seen.read_text().split() == ["unset", "unset"]
+
+
+SLOW_IMPORT = """
+import os
+import otp
+from tests.support.gate import Gate
+
+if os.path.exists({flag!r}):
+    {gate!r}.wait()
+
+class Idle(otp.Actor):
+    pass
+"""
+
+
+@pytest.mark.long
+def test_commands_miss_the_tree_while_a_new_zygote_imports(otp_start, gate, tmp_path, monkeypatch):
+    flag = tmp_path / "slow"
+    (tmp_path / "slow_import.py").write_text(SLOW_IMPORT.format(flag=str(flag), gate=gate))
+    monkeypatch.syspath_prepend(tmp_path)
+    node = otp_start(otp.Supervisor("root", [otp.ChildSpec("idle", "slow_import:Idle")]))
+    flag.touch()
+    node.kill("zygote")
+    gate.arrived()
+
+    assert "its tree is not running" in on(node, "status").stdout
+    for action in ("--backup", "--restore"):
+        done = on(node, "durable", action, tmp_path / "all.zip")
+        is_one_line(done, 1, "the tree of this node is not running")
+    gate.open()
