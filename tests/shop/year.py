@@ -206,6 +206,8 @@ class Year:
             is_done = True
         self._start_nodes(*WITHOUT_CALLERS)
         if not is_done:
+            # A killed zygote takes the tree with it. Without its data, the shop is never healthy.
+            wait_for(lambda: all(map(_has_fronts, self.machines)), what="the durable children")
             try:
                 restore()
             except Refused as error:
@@ -398,6 +400,11 @@ def _kill_nodes(machines: list[Machine]) -> None:
     for machine in machines:
         say(f"    kill {machine.name}")
         machine.kill()
+
+
+def _has_fronts(machine: Machine) -> bool:
+    running = {row.path for row in machine.processes() if row.state == "running"}
+    return running >= {"shop/shows/front", "shop/orders/front"}
 
 
 def _kill_one(machine: Machine, pattern: str, share: float) -> None:
