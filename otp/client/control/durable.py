@@ -11,11 +11,13 @@ from otp.client.control.selection import Selection, find
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.core.errors import NoProcess, OtpError, SupervisorError
-from otp.core.requests import GetChildSpec, NodeInfo, ProcessInfo
+from otp.core.paths import is_within
+from otp.core.requests import GetChildSpec, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.states import lacks_tree
 from otp.core.tree import FRONT, RECORDS, WireSupervisor, walk
 from otp.telemetry.durable_health import GetHealth, Health
 
+FIRST_SHARD = "0"
 THREADS_MAX = 16
 """So many children are asked for their health at the same time."""
 
@@ -64,7 +66,8 @@ def all_children(control: ControlConnection) -> tuple[dict[str, WireSupervisor],
         target = find(rows, row.path)
         if not isinstance(spec := _group_spec(control, target), WireSupervisor):
             # Its supervisor has exited since the rows were read. A backup must not leave it out.
-            if target.supervisor and {f"{row.path}/{RECORDS}", f"{row.path}/{FRONT}"} <= paths:
+            # The lookup also fails for the root and for dynamic children, which cannot be durable.
+            if target.supervisor and not row.dynamic and _had_data(control, target, paths):
                 stopped.append(row.path)
             continue
         if row.state != "running":
@@ -73,6 +76,19 @@ def all_children(control: ControlConnection) -> tuple[dict[str, WireSupervisor],
         elif spec.durable:
             children[target.address] = spec
     return children, stopped
+
+
+def _had_data(control: ControlConnection, target: Selection, paths: set[str]) -> bool:
+    """Returns whether a group that can no longer be looked up is, or contains, a durable child."""
+    # A child that a request has added is not declared, and one that was down had no rows below it.
+    if all(f"{target.row.path}/{id}" in paths for id in (RECORDS, FIRST_SHARD, FRONT)):
+        return True
+    tree = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+    return any(
+        is_within(address, target.address)
+        for address, spec, _ in walk(tree)
+        if isinstance(spec, WireSupervisor) and spec.durable
+    )
 
 
 def ask_health(control: ControlConnection, targets: list[Selection]) -> list[Health | OtpError]:

@@ -175,12 +175,8 @@ def two_children(folder, shards):
     return bank(folder / "accounts", Account, other, shards=shards)
 
 
-@pytest.mark.long
-def test_no_backup_leaves_out_a_child_that_exits_as_it_begins(
-    otp_start, folder, tmp_path, monkeypatch
-):
-    other = otp.ChildSpec("other", Account, durable={"dir": folder / "other", "shards": 1})
-    node = otp_start(bank(folder / "accounts", Account, otp.Supervisor("inner", [other])))
+def back_up_while_inner_exits(node, file, monkeypatch):
+    """Stops `inner` between the command's request for the rows and that for the spec of `other`."""
     ask = ControlConnection.ask
 
     def ask_after_exit(control, request, **options):
@@ -189,10 +185,56 @@ def test_no_backup_leaves_out_a_child_that_exits_as_it_begins(
         return ask(control, request, **options)
 
     monkeypatch.setattr(ControlConnection, "ask", ask_after_exit)
-    done = on(node, "durable", "--backup", tmp_path / "all.zip")
+    return on(node, "durable", "--backup", file)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("case", ["running", "down", "in a group that is down", "added"])
+def test_no_backup_leaves_out_a_child_that_exits_as_it_begins(
+    otp_start, folder, tmp_path, monkeypatch, case
+):
+    other = otp.ChildSpec("other", Account, durable={"dir": folder / "other", "shards": 1})
+    if "group" in case:
+        other = otp.Supervisor("other", [other])
+    inner = otp.Supervisor("inner", [] if case == "added" else [other])
+    node = otp_start(bank(folder / "accounts", Account, inner))
+    if case == "added":
+        node.start_child("inner", other)
+    if "down" in case:
+        node.terminate_child("inner", "other")
+
+    done = back_up_while_inner_exits(node, tmp_path / "all.zip", monkeypatch)
 
     is_one_line(done, 1, "root/inner/other has durable data")
     assert not (tmp_path / "all.zip").exists()
+
+
+def like_a_durable_child(id, *more):
+    return otp.Supervisor(id, [otp.Supervisor(name, []) for name in ("records", "front", *more)])
+
+
+@pytest.mark.long
+def test_a_dynamic_group_is_not_mistaken_for_a_durable_child(otp_start, folder, tmp_path):
+    template = like_a_durable_child("tenant", "0")
+    tenants = otp.Supervisor("tenants", [template], strategy="simple_one_for_one")
+    node = otp_start(bank(folder / "accounts", Account, tenants))
+    node.start_dynamic("tenants", "acme")
+
+    done = on(node, "durable", "--backup", tmp_path / "all.zip")
+
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "all.zip").exists()
+
+
+@pytest.mark.long
+def test_a_group_without_data_may_exit_as_a_backup_begins(otp_start, folder, tmp_path, monkeypatch):
+    inner = otp.Supervisor("inner", [like_a_durable_child("other")])
+    node = otp_start(bank(folder / "accounts", Account, inner))
+
+    done = back_up_while_inner_exits(node, tmp_path / "all.zip", monkeypatch)
+
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "all.zip").exists()
 
 
 @pytest.mark.long
