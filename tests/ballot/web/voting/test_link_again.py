@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.election.projections import Figures
+from ballot.office.database import OfficeStore
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.voting import voter_texts as texts
 from otp.replication.messages import Record
@@ -40,8 +41,10 @@ def site(tmp_path, monkeypatch):
         known = KnownElection(key, record, sealed, Figures("open"), read_at=time.monotonic() + 1e6)
         reader._known[key] = known
     office = Office(reader, {"CA": SITES[0], "MI": SITES[1]}, store=store)
+    # The site writes its mails later, in its own thread. Two threads cannot share a connection.
+    own_store = OfficeStore(store.file)
     with TestClient(application(reader, office=office), base_url="http://127.0.0.1") as client:
-        yield client, store
+        yield client, own_store
 
 
 def test_the_page_answers_the_same_for_everybody(site):
