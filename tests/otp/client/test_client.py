@@ -321,9 +321,12 @@ def test_sending_times_out_if_the_mailroom_does_not_read(
     large = Say("x" * 4_000_000)
     client.cast("counter", Say("the last that it reads"))
     try:
+        eventually(lambda: len(mailroom.received) == 1)
         with pytest.raises(Overloaded, match=r"cast Say to counter.*has read nothing for 0.05 s"):
             client.cast("counter", large)
         client.cast("counter", Say("on a new connection"))
+        # It takes no large messages, and would hang up if it read both frames at once.
+        eventually(lambda: len(mailroom.received) == 2)
         with pytest.raises(CallTimeout):
             client.call("counter", ["x" * 8_000_000], timeout=0.05)
     finally:
