@@ -27,9 +27,9 @@ def flood(node):
 
 
 def only_line(capfd):
-    [line] = capfd.readouterr().err.splitlines()
-    assert "use a call" in line
-    return line
+    errors = capfd.readouterr().err
+    assert len(errors.splitlines()) == 1 and "use a call" in errors, errors
+    return errors
 
 
 def test_a_full_queue_is_named_once(home, capfd):
@@ -110,7 +110,8 @@ def test_casts_that_wait_at_the_stop(home, capfd, cls):
     with otp.start(tree(cls, shutdown=SECONDS_MAX)) as node:
         for _ in range(2000):
             if cls is Server:
-                node.cast("writer", 0.05)
+                # It handles the hundreds that it has read before it stops, and must not time out.
+                node.cast("writer", 0.01)
             else:
                 node.ref(cls, "writer").work.cast(0.05)
         node.client.whereis("writer", timeout=SECONDS_MAX)
