@@ -23,7 +23,7 @@ from ballot.report.names import candidate_names, visible, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import correction, headline_with_reason
 from ballot.report.rounds import continuing, is_bloc_star, readable
-from ballot.report.sankey import NARROW, WIDE, diagram, sankey
+from ballot.report.sankey import COLUMNS_MAX, NARROW, WIDE, diagram, sankey
 from ballot.report.shares import ONLY_OFFICERS, hides_totals, in_votes, members_sentence
 from ballot.report.stages import STAGES
 from ballot.report.tables import (
@@ -226,6 +226,7 @@ def _with_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]
         bars=bars(definition, result, names),
         steps=_steps(definition, result, left_out) if len(result.rounds) > 1 else (),
         wide=safe(sankey(result, names, WIDE)) if drawn else "",
+        has_many_columns=len(result.rounds) - len(left_out) > COLUMNS_MAX,
         narrow=safe(sankey(result, names, NARROW)) if drawn else "",
         left_out=sentences.left_out_sentence(left_out),
         summary=summary_table(result, names) if has_summary else None,

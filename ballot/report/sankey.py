@@ -3,7 +3,7 @@
 Each round is a column, each candidate a bar in it, and each transfer a band between two columns.
 Two simplifications keep it readable, and neither changes a number:
 
-- candidates with few votes share one bar ("8 others");
+- candidates with few votes share one bar ("8 others"), but never a winner or the best loser;
 - rounds in which only such candidates were out are left out, and `Diagram.left_out` names them.
 
 The height of a bar is in proportion to its votes. Each bar has room for a line of text beside it,
@@ -13,7 +13,7 @@ so that labels never overlap.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from html import escape
 from itertools import pairwise
@@ -29,15 +29,21 @@ from ballot.report.names import fit, text_width
 from ballot.report.rounds import round_name, standing
 
 NAMED_MAX = 8
-"""More candidates than these share the bar of the others."""
+"""Further losers share the bar of the others."""
+
+COLOURS = 8
+"""style.css has the classes `c0` to `c7`."""
+
+GREY = "co"
 
 COLUMNS_MAX = 10
-"""With more columns, labels between them have no room."""
+"""With more columns, labels between them have no room. Only many seats need more."""
 
 SMALL = 50
 """A candidate that never had one vote in this many is small."""
 
-OTHERS, EXHAUSTED = "others", "exhausted"
+OTHERS, EXHAUSTED = "\0others", "\0exhausted"
+"""The groups that are no candidate. A candidate can have the id "others"."""
 
 BARS_HEIGHT = 330
 GAP = 7
@@ -67,12 +73,15 @@ WIDE = Layout("wide", width=960, labels=250, char=7.7, digit=9.0, line=17, stack
 NARROW = Layout("narrow", width=320, labels=104, char=7.1, digit=8.3, line=30, stacked=True)
 
 
-def colours(order: Iterable[str]) -> dict[str, str]:
+def colours(result: Result) -> dict[str, str]:
     """Returns the CSS class with the colour of each candidate, the same in the whole page.
 
-    There are as many colours as named candidates. All others are grey.
+    With several winners, a colour means a seat: colours repeat if necessary, and losers are grey.
+    Otherwise the best candidates have a colour each.
     """
-    return {id: f"c{i}" if i < NAMED_MAX else "co" for i, id in enumerate(order)}
+    order = standing(result)
+    coloured = result.winners if len(result.winners) > 1 else order[:COLOURS]
+    return dict.fromkeys(order, GREY) | {id: f"c{i % COLOURS}" for i, id in enumerate(coloured)}
 
 
 class Diagram(msgspec.Struct, frozen=True):
@@ -101,14 +110,15 @@ def diagram(result: Result) -> Diagram:
         for id, votes in round_.tally.items():
             peak[id] = max(peak[id], votes)
     large = [id for id in order if peak[id] * SMALL >= result.votes]
-    named = min(len(large), NAMED_MAX)
+    least = len(result.winners) + 1  # with the best loser
+    named = max(least, min(len(large), NAMED_MAX))
     if len(order) - named == 1:
         named = len(order)
     while True:
         groups: dict[str, tuple[str, ...]] = {id: (id,) for id in order[:named]}
         groups |= {OTHERS: tuple(order[named:])} if order[named:] else {}
         columns = _columns(result.rounds, groups)
-        if len(columns) <= COLUMNS_MAX or named <= 1:
+        if len(columns) <= COLUMNS_MAX or named <= least:
             break
         named -= 1
     member = {id: group for group, ids in groups.items() for id in ids}
@@ -116,7 +126,7 @@ def diagram(result: Result) -> Diagram:
     return Diagram(
         groups=groups,
         columns=columns,
-        bars=tuple(_bars(result.rounds[i], groups) for i in columns),
+        bars=tuple(_bars(result.rounds[i], groups, result.winners) for i in columns),
         flows=tuple(_flows(result.rounds[a:b], member) for a, b in pairwise(columns)),
         left_out=tuple(r.round for r in result.rounds if r.round not in shown),
     )
@@ -132,9 +142,15 @@ def _columns(rounds: Sequence[Round], groups: Mapping[str, Sequence[str]]) -> tu
     return tuple(sorted(columns))
 
 
-def _bars(round_: Round, groups: Mapping[str, Sequence[str]]) -> dict[str, Votes]:
+def _bars(
+    round_: Round, groups: Mapping[str, Sequence[str]], winners: Sequence[str]
+) -> dict[str, Votes]:
     bars = {group: sum(round_.tally.get(id, 0) for id in ids) for group, ids in groups.items()}
-    return {group: votes for group, votes in {**bars, EXHAUSTED: round_.exhausted}.items() if votes}
+    bars[EXHAUSTED] = round_.exhausted
+    # Some candidates are listed even without votes: the first column has all the names, and STV
+    # can give a seat to the last candidates left.
+    listed = round_.tally if round_.round == 1 else winners
+    return {group: votes for group, votes in bars.items() if votes or group in listed}
 
 
 def _flows(rounds: Sequence[Round], member: Mapping[str, str]) -> dict[tuple[str, str], Votes]:
@@ -167,7 +183,7 @@ class _Drawing:
     ) -> None:
         self.shown, self.result, self.names, self.layout = shown, result, names, layout
         self.groups = [*shown.groups, EXHAUSTED]
-        self.classes = {**colours(shown.groups), OTHERS: "co", EXHAUSTED: "cx"}
+        self.classes = {**colours(result), OTHERS: GREY, EXHAUSTED: "cx"}
         self.scale = BARS_HEIGHT / float(max(sum(bars.values()) for bars in shown.bars) or 1)
         self.tops = [self._tops(bars) for bars in shown.bars]
         self.height = max(

@@ -37,7 +37,7 @@ PRECINCTS_MAX = 400
 """With more precincts, the page would be too large. The downloads have them all."""
 
 PAIRS_MAX = 12
-"""The table of comparisons has this number of candidates, the best ones, in each direction."""
+"""The table of comparisons has this number of candidates, or all winners and the best loser."""
 
 BYTE_ORDER_MARK = "\ufeff"
 """Spreadsheets need it to read UTF-8."""
@@ -210,7 +210,7 @@ def pairwise_table(result: Result, names: Mapping[str, Name]) -> Table | None:
     """Returns how many voters prefer each candidate to each other one."""
     if result.pairwise is None:
         return None
-    order = (result.order or tuple(result.pairwise))[:PAIRS_MAX]
+    order = (result.order or tuple(result.pairwise))[: max(PAIRS_MAX, len(result.winners) + 1)]
     rows = []
     for id in order:
         cells = []
