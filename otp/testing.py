@@ -56,12 +56,12 @@ from otp.bench import results
 from otp.client.control_connection import ControlConnection
 from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
 from otp.client.start import StartedNode, launch
-from otp.copies.disks import TEST_FOLDER_VARIABLE, is_on_disk
 from otp.core import tcp
 from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import Address, wire_address
 from otp.core.reports import Report
 from otp.core.states import pids_of
+from otp.core.system.disks import TEST_FOLDER_VARIABLE, is_on_disk
 from otp.core.system.requirements import check_can_start, platform_problem
 from otp.core.text import split_host_port
 from otp.durable import testing

@@ -18,8 +18,8 @@ import psutil
 import pytest
 
 from otp.client.run_dir import RUNS_DIR
-from otp.copies.disks import is_on_disk
 from otp.core import short_path
+from otp.core.system.disks import is_on_disk
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
 from tests.support.mistakes import MistakesFile

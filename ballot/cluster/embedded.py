@@ -49,7 +49,7 @@ from ballot.cluster.saved_copies import load_copies, save_copies
 from ballot.cluster.sites import Sites
 from ballot.cluster.topology import DATA_CENTRES, EMBEDDED_MIN, embedded_members, parse_node
 from ballot.requests import HOST
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
+from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.core.system.file_systems import MissingFeature, lock_file
 from otp.core.system.files import PUBLIC, make_folder, write_file
 

@@ -13,8 +13,8 @@ from typing import Final
 from ballot.cluster.recovery import is_single, voters
 from ballot.cluster.topology import COPIES
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.copies.records import Records
+from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 
 SERVER_LOGS: Final = "elections"
 """The `memory_dir` of a single server, in its `disk_dir`."""

@@ -73,9 +73,9 @@ from otp.copies.copy_requests import (
     Wake,
 )
 from otp.copies.directory import QUIET_SECONDS, REPLACE_SECONDS, Directory
-from otp.copies.disks import is_on_disk
 from otp.core.messages import NODE
 from otp.core.requests import Certificates, GetCertificates
+from otp.core.system.disks import is_on_disk
 from otp.replication.messages import Record, holders
 
 WAITING_MAX = 20_000

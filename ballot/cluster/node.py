@@ -40,9 +40,9 @@ from ballot.installation import Installation
 from ballot.requests import COORDINATION
 from ballot.timeouts import scaled
 from otp.copies.copy_requests import ClusterNodes
-from otp.copies.disks import is_on_disk
 from otp.copies.records import CoordinationError, Records
 from otp.core import tcp
+from otp.core.system.disks import is_on_disk
 from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
 from otp.telemetry.certificates import expiry_text

@@ -27,7 +27,7 @@ from ballot.cluster.node import (
     load_node,
 )
 from ballot.server.options import Fields, ServerOptions, changed_fields, first_fields
-from otp.copies.disks import is_on_disk
+from otp.core.system.disks import is_on_disk
 from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
 

@@ -12,7 +12,7 @@ from typing import Final
 
 import otp
 from benchmarks.durable.account import Account
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
+from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 
 CALL_S_MAX: Final = 20.0
 

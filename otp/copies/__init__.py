@@ -26,7 +26,6 @@ repair            finds damaged entries, and repairs them from other copies
 probe             checks and repairs the pages of a log, in a forked process
 scrubber          rewrites a file after an erasure
 sleeping_files    the files of copies without a process
-disks             whether files survive a reboot
 records           the record store, its rules, and its SQLite file
 record_queue      which requests go to a remote record store together, and when
 store_watch       when to poll that file

@@ -30,9 +30,9 @@ from typing import Final, Protocol, runtime_checkable
 import msgspec
 
 from otp.copies.copy_requests import Changes, ClusterNodes
-from otp.copies.disks import refused_file_system
 from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.record_queue import Outcome, Transaction, with_next_incarnation
+from otp.core.system.disks import refused_file_system
 from otp.core.system.file_systems import REMEDY, MissingFeature, needing
 from otp.core.system.files import sync
 from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record

@@ -22,9 +22,9 @@ from typing import NoReturn
 import msgspec
 
 from otp.copies.copy_requests import Bookmark
-from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
 from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
+from otp.core.system.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
 from otp.core.system.file_systems import REMEDY, MissingFeature, lock_file
 from otp.core.system.files import PUBLIC, sync, write_file
 from otp.core.tree import DurableConfig

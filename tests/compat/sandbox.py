@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from otp.copies.disks import is_on_disk
+from otp.core.system.disks import is_on_disk
 from tests.support.orphans import GONE_SECONDS_MAX, MARK, describe, mark_session, marked
 
 FOREIGN = ("OTP_", "PYTEST_ADDOPTS", "PYTEST_PLUGINS", "PYTHONOPTIMIZE")

@@ -17,7 +17,7 @@ import psutil
 import yaml
 
 import otp
-from otp.copies.disks import TEST_FOLDER_VARIABLE
+from otp.core.system.disks import TEST_FOLDER_VARIABLE
 from otp.testing import eventually
 from tests.chaos.durable import bank
 from tests.chaos.links import Links, etcd_timers

@@ -17,8 +17,8 @@ from typing import IO
 import pytest
 from hypothesis import given
 
-from otp.copies.disks import file_system_of
 from otp.copies.records import BadRecord, CoordinationError, SqliteRecords
+from otp.core.system.disks import file_system_of
 from tests.contracts.record_store import (
     ACTIVE,
     FIRST,

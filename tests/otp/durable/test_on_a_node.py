@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.copies.store import Store
+from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.testing import eventually
 from tests.otp.durable.accounts import Account, Hasty, Item, NoMoney, bank
 from tests.otp.durable.early_explanations import EARLY_SECONDS

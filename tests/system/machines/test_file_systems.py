@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.copies import disks
+from otp.core.system import disks
 from tests.otp.durable.accounts import bank
 
 SECONDS_MAX = 100
