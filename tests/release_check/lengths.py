@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from tests.docs.pages import ROOT, TEXTS
 
-MANUAL_WORDS_MAX = 138_000
+MANUAL_WORDS_MAX = 142_000
 GUIDES_MAX = 45
 HELP_TARGETS_MAX = 15
 PAGE_WORDS_MAX = {

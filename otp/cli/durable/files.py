@@ -5,16 +5,13 @@ from __future__ import annotations
 import argparse
 import sys
 from collections import Counter
-from collections.abc import Callable
-from contextlib import ExitStack, closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 
 import msgspec
 
-from otp.cli.command import (
-    connection_to,
-    print_answer,
-)
+from otp.cli.command import add_notes, connection_to, print_answer
 from otp.cli.durable.check import warn_of_mismatches
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
@@ -26,6 +23,7 @@ from otp.durable.backup import archive
 from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import Counts, lines_of
+from otp.durable.backup.live import Call
 
 
 def export(arguments: argparse.Namespace) -> None:
@@ -53,24 +51,40 @@ def load(arguments: argparse.Namespace) -> None:
 
 
 def back_up(arguments: argparse.Namespace) -> None:
-    summary = _with_all_children(arguments, archive.back_up, arguments.backup)
-    pause = f"calls paused for {summary.pause * 1000:.0f} ms"
-    _print_summary(arguments, summary, f"saved {arguments.backup}; {pause}")
-    if summary.lacks_data:
-        kept = f", so the earlier backup is kept as {summary.kept}" if summary.kept else ""
+    with _all_children(arguments) as (call, children, declared):
+        saved = archive.back_up(call, children, arguments.backup, declared)
+    pause = f"calls paused for {saved.pause * 1000:.0f} ms"
+    _print_summary(arguments, saved, f"saved {arguments.backup}; {pause}")
+
+    doubts = []
+    for child in saved.lacks_children:
+        if child in declared:
+            doubts.append(f"this backup lacks {child}, which is not running; see `otp status`")
+        else:
+            doubts.append(f"this backup lacks {child}, which was in the file that it replaces")
+    for child in saved.unchecked:
+        doubts.append(f"could not check whether the data of {child} is missing; see `otp status`")
+    if saved.lacks_data:
+        kept = f", so the earlier backup is kept as {saved.kept}" if saved.kept else ""
         warn(f"the data of a child is missing{kept}; see `otp status`")
+    elif saved.kept:
+        doubts.append(f"the earlier file may hold more, so it is kept as {saved.kept}")
+    add_notes(arguments, *(f"warning: {doubt}" for doubt in doubts))
 
 
 def restore(arguments: argparse.Namespace) -> None:
     with connection_to(arguments.run_dir) as control:
         declared, _ = declared_by(control, as_started=False)
-    action = partial(archive.restore, without=arguments.without or ())
-    summary = _with_all_children(arguments, action, arguments.restore)
+    with _all_children(arguments) as (call, children, _):
+        summary = archive.restore(call, children, arguments.restore, arguments.without or ())
     for path, counts in summary.left_out.items():
         warn(f"left out {path}, which is no durable child of this node ({counts})")
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
     if summary.lacks_data:
         warn("this backup was made while data was missing; look for a *.kept-* file beside it")
+    for child in children:
+        if child not in summary.children:
+            add_notes(arguments, f"warning: this backup lacks {child}, so that was not restored")
     warn_of_mismatches(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(
@@ -79,19 +93,23 @@ def restore(arguments: argparse.Namespace) -> None:
         )
 
 
-def _with_all_children(
-    arguments: argparse.Namespace, action: Callable[..., archive.Summary], file: str
-) -> archive.Summary:
+@contextmanager
+def _all_children(arguments: argparse.Namespace) -> Iterator[tuple[Call, list[str], list[str]]]:
+    """Yields a way to call the node, its running durable children, and its declared ones."""
     with connection_to(arguments.run_dir) as control:
         children, stopped = durable.all_children(control)
+        declared = durable.declared_children(control)
+    if not children:
+        stopped += declared
     if stopped:
         text = f"{stopped[0]} has durable data, but is not running"
         raise OtpError(f"{text}; start it, since a backup covers all durable children")
     if not children:
         raise OtpError("this node has no durable child; choose another with --name")
+
     with closing(client_of(arguments)) as client:
         call = partial(client.call, timeout=arguments.timeout or SHARD_SECONDS)
-        return action(call, [*children], file)
+        yield call, [*children], declared
 
 
 def _print_summary(arguments: argparse.Namespace, summary: archive.Summary, last: str) -> None:

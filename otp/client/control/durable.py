@@ -83,12 +83,20 @@ def _had_data(control: ControlConnection, target: Selection, paths: set[str]) ->
     # A child that a request has added is not declared, and one that was down had no rows below it.
     if all(f"{target.row.path}/{id}" in paths for id in (RECORDS, FIRST_SHARD, FRONT)):
         return True
+    return any(is_within(address, target.address) for address in declared_children(control))
+
+
+def declared_children(control: ControlConnection) -> list[str]:
+    """Returns the addresses of the durable children in the declared tree.
+
+    `all_children` misses those in a temporary group that has exited, since that leaves no row.
+    """
     tree = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
-    return any(
-        is_within(address, target.address)
+    return [
+        address
         for address, spec, _ in walk(tree)
         if isinstance(spec, WireSupervisor) and spec.durable
-    )
+    ]
 
 
 def ask_health(control: ControlConnection, targets: list[Selection]) -> list[Health | OtpError]:

@@ -9,5 +9,5 @@ export     reads the folders of stopped nodes
 importing  fills the shards of running children
 live       reads the snapshots of running children
 archive    the format of a backup
-earlier    keeps the last good backup while data is missing
+earlier    keeps the file that a backup replaces, if that may hold more
 """

@@ -22,7 +22,13 @@ import msgspec
 from otp.core.errors import OtpError
 from otp.core.tree import FRONT
 from otp.durable.backup import live
-from otp.durable.backup.earlier import MISSING_DATA, keep_earlier, standing_warnings
+from otp.durable.backup.earlier import (
+    MISSING_DATA,
+    contents_of,
+    keep_earlier,
+    standing_warnings,
+    unchecked_children,
+)
 from otp.durable.backup.export import replacing
 from otp.durable.backup.importing import Source, restore_together
 from otp.durable.backup.lines import Counts, lines_of
@@ -68,19 +74,40 @@ class Summary(msgspec.Struct):
     """The new name of the earlier file: see `earlier`."""
 
 
-def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
-    """Replaces the file once a restore can read the new one. Raises OtpError."""
+class Saved(Summary):
+    """The summary of a new backup, with the reasons to doubt that it is whole."""
+
+    lacks_children: list[str] = []
+    """The durable children of the declared tree or of the replaced file that it does not have."""
+    unchecked: list[str] = []
+    """The children that could not tell whether their data is missing."""
+
+
+def back_up(
+    call: live.Call, children: Sequence[str], path: str, declared: Collection[str] = ()
+) -> Saved:
+    """Replaces the file once a restore can read the new one. Raises OtpError.
+
+    `declared` are the durable children of the declared tree, whether they run or not.
+    """
     attempts = count()
 
-    def attempt() -> Summary:
+    def attempt() -> Saved:
         file.seek(0)
         file.truncate()
         with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
             archive.comment = standing_warnings(call, children)
             summary = _fill(archive, call, children, failures=next(attempts))
-        summary.lacks_data = bool(archive.comment)
-        summary.kept = keep_earlier(path, archive.comment)
-        return summary
+        expected = contents_of(path).children.union(declared)
+        return Saved(
+            summary.time,
+            summary.children,
+            summary.pause,
+            lacks_data=_lacks_data(archive),
+            lacks_children=sorted(expected.difference(children)),
+            unchecked=unchecked_children(archive.comment),
+            kept=keep_earlier(path, archive.comment, children),
+        )
 
     def read_back(written: BinaryIO) -> None:
         try:
@@ -161,8 +188,11 @@ def restore(
             text = f"this node has none of the children in the backup ({', '.join(left_out)})"
             raise OtpError(f"{text}; choose another node or another backup")
         counts = restore_together(sources)
-        lacks_data = archive.comment.startswith(MISSING_DATA.encode())
-        return Summary(manifest.time, counts, left_out=left_out, lacks_data=lacks_data)
+        return Summary(manifest.time, counts, left_out=left_out, lacks_data=_lacks_data(archive))
+
+
+def _lacks_data(archive: ZipFile) -> bool:
+    return archive.comment.startswith(MISSING_DATA.encode())
 
 
 def _check_comment(file: BinaryIO, comment: bytes) -> None:
