@@ -66,8 +66,9 @@ OTP: Final[Tables] = {
         "OTP_NODE": "The name of the [node that a command talks to](commands.md#which-node) "
         "without `--name` or `--run-dir`.",
         "OTP_RUNS_DIR": "The folder for the run directories of nodes, and for their saved state, "
-        "such as which children are kept stopped. By default, run directories are in "
-        "`/tmp/otp-UID`. Use the same value for the node and for the commands.",
+        "such as which children are kept stopped, and the logs of `production: true`. So choose "
+        "one on a disk. By default, run directories are in `/tmp/otp-UID`. Use the same value for "
+        "the node and for the commands.",
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
         "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
@@ -127,7 +128,8 @@ OTP: Final[Tables] = {
         "STATE_DIRECTORY": "Set by systemd. The node keeps its saved state here, unless "
         "`OTP_RUNS_DIR` is set.",
         "XDG_STATE_HOME": "If neither of those is set, the saved state is in the folder `otp` "
-        "below this one. The default is `~/.local/state`.",
+        "below this one. The default is `~/.local/state`. A relative path starts at the node's "
+        "folder, and gets a warning.",
         "XDG_RUNTIME_DIR": "A fallback for run directories, if `/tmp/otp-UID` cannot be used.",
         "XDG_CONFIG_HOME": "`otp install-service` writes user units to `systemd/user` below this "
         "folder. The default is `~/.config`.",

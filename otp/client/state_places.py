@@ -33,9 +33,8 @@ def places() -> list[Place]:
     for folder in unit_folders():
         for unit, _ in systemd_unit.installed_units(folder):
             settings = [*_settings(unit)]
-            runs_node = any(key == "ExecStart" and "otp run" in value for key, value in settings)
-            if runs_node and (place := _place_of(settings, folder == systemd_unit.SYSTEM_FOLDER)):
-                found.append(place)
+            if any(key == "ExecStart" and "otp run" in value for key, value in settings):
+                found += _places_of(settings, is_system=folder == systemd_unit.SYSTEM_FOLDER)
     return list(dict.fromkeys(found))
 
 
@@ -61,16 +60,28 @@ def _assignments(file: Path) -> list[tuple[str, str]]:
     return []
 
 
-def _place_of(settings: list[tuple[str, str]], is_system: bool) -> Place | None:
-    last = dict(settings)
-    account = None
-    home = os.path.expanduser("~")
+def _places_of(settings: list[tuple[str, str]], *, is_system: bool) -> list[Place]:
     if is_system:
-        account = find_account(last.get("User") or "root")
+        account = find_account(dict(settings).get("User") or "root")
         if account is None:
-            return None
-        home = account.pw_dir
-    states = SYSTEM_STATE if is_system else os.path.join(home, ".local/state")
+            return []
+        folder = _folder_of(settings, account.pw_dir, SYSTEM_STATE)
+        return [Place(folder, None if account.pw_uid == os.geteuid() else account)]
+
+    # Before version 254, systemd kept the state of a user unit among its configuration. Later
+    # versions link the new place to the old one, if that exists.
+    home = os.path.expanduser("~")
+    configuration = os.environ.get("XDG_CONFIG_HOME") or os.path.join(home, ".config")
+    new = _folder_of(settings, home, os.path.join(home, ".local/state"))
+    old = _folder_of(settings, home, configuration)
+    if os.path.realpath(new) == os.path.realpath(old):
+        return [Place(new)]
+    return [Place(new), Place(old)]
+
+
+def _folder_of(settings: list[tuple[str, str]], home: str, states: str) -> str:
+    """Returns the state folder of a unit, if systemd creates `StateDirectory=` in `states`."""
+    last = dict(settings)
 
     def expanded(text: str) -> str:
         return re.sub("%[%hS]", lambda one: {"%%": "%", "%h": home, "%S": states}[one[0]], text)
@@ -85,10 +96,7 @@ def _place_of(settings: list[tuple[str, str]], is_system: bool) -> Place | None:
         if key == "EnvironmentFile":
             for name, text in _assignments(Path(expanded(value).removeprefix("-"))):
                 environ[name] = " ".join(_words(text))
-    folder = os.path.join(expanded(last.get("WorkingDirectory", os.sep)), state_folder(environ))
-    if account is None or account.pw_uid == os.geteuid():
-        return Place(folder)
-    return Place(folder, account)
+    return os.path.join(expanded(last.get("WorkingDirectory", os.sep)), state_folder(environ))
 
 
 def _words(text: str) -> list[str]:

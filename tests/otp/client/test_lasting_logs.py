@@ -154,11 +154,19 @@ def test_a_name_that_comes_from_a_release_folder_does_not_count(tmp_path):
     assert ran(tree_in(tmp_path / "42")) == first
 
 
-def test_the_logs_of_a_service_are_found(tmp_path, logs_in, monkeypatch):
+@pytest.mark.parametrize("systemd", ["252", "254", "254 after 252"])
+def test_the_logs_of_a_service_are_found(tmp_path, logs_in, monkeypatch, systemd):
     monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
+    old = tmp_path / ".config/shop"
+    new = tmp_path / ".local/state/shop"
+    if systemd == "254 after 252":
+        old.mkdir(mode=0o700, parents=True)
+        new.parent.mkdir(parents=True)
+        new.symlink_to(old)
     file = tree_in(tmp_path / "app")
     os.utime(ran(file, "by hand") / "shop@web.log", (1, 1))
-    environ = {"STATE_DIRECTORY": str(tmp_path / ".local/state/shop")}
+    environ = {"STATE_DIRECTORY": str(new if systemd == "254" else old)}
     ran(file, "as a service", name="shop", environ=environ)
     (tmp_path / "units").mkdir()
     unit = f"[Service]\nExecStart=python -m otp run {file} --name shop\nStateDirectory=shop\n"

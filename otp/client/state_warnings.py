@@ -1,0 +1,39 @@
+"""Warns of places in which a node's lasting logs or saved state would not last.
+
+The folders stay where they are, since an earlier version may have left files there.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+
+from otp.core.errors import Problem
+from otp.core.system.disks import is_on_disk
+from otp.supervisor.state_file import TEST_STATE_VARIABLE, state_folder
+
+
+def unreliable_folders(environ: Mapping[str, str], lasting_logs: str | None) -> Iterator[Problem]:
+    """Yields the warnings for a node with these variables.
+
+    `lasting_logs` is its log folder, if it has `production: true`.
+    """
+    if environ.get(TEST_STATE_VARIABLE):  # the files of a test need not last
+        return
+
+    if lasting_logs and not is_on_disk(lasting_logs):
+        yield Problem(
+            f"{lasting_logs} is in memory, so a reboot deletes the logs; "
+            "set `logs.dir` under `node:` to a folder on a disk",
+            path="node.logs",
+        )
+
+    states = environ.get("XDG_STATE_HOME", "")
+    folder = state_folder(environ)
+    is_in_effect = bool(states) and folder == os.path.join(states, "otp")
+    if is_in_effect and not os.path.isabs(states):
+        yield Problem(
+            f"XDG_STATE_HOME is the relative path {states!r}, so the node keeps its state in "
+            f"{os.path.abspath(folder)}, and a start from another folder will not find it; "
+            "set the variable to an absolute path, and move that folder there"
+        )
