@@ -1,7 +1,9 @@
 """Names that other versions know: see "Move or rename code" in docs/changing-code.md."""
 
 import importlib
+import inspect
 import pkgutil
+import re
 from collections import Counter
 from functools import cache
 from pathlib import Path
@@ -12,6 +14,8 @@ import msgspec
 
 import ballot
 import otp
+import otp.aio
+import otp.sys
 
 LISTS = Path(__file__).parent
 
@@ -81,6 +85,31 @@ def test_pinned_paths_are_unchanged():
         if found != entry:
             changed.append(f"{entry}\n    now: {found}")
     assert not changed, "Other versions need these paths:\n" + "\n".join(changed)
+
+
+def assert_pinned(values):
+    missing = sorted({*map(path_of, values)} - {*entries("paths.txt")})
+    assert not missing, "Add to tests/pinned/paths.txt:\n" + "\n".join(missing)
+
+
+def test_public_classes_and_functions_are_pinned():
+    """A script that imports one of them sends it by the path of its private module."""
+    public = [
+        getattr(module, name) for module in (otp, otp.aio, otp.sys) for name in module.__all__
+    ]
+    assert_pinned(value for value in public if inspect.isclass(value) or inspect.isfunction(value))
+
+
+def test_functions_that_pickles_name_as_text_are_pinned():
+    root = Path(otp.__file__).parents[1]
+    functions = []
+    for file in root.glob("otp/**/*.py"):
+        module = ".".join(file.relative_to(root).with_suffix("").parts)
+        source = file.read_text(encoding="utf-8")
+        for name in re.findall(r"(?<!def )reduce_newer\(\s*([\w.]+)", source):
+            functions.append(pkgutil.resolve_name(f"{module}:{name}"))
+    assert functions
+    assert_pinned(functions)
 
 
 def test_pinned_structs_keep_their_tags_and_fields():
