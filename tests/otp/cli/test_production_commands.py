@@ -19,7 +19,8 @@ def file(tmp_path):
     return tmp_path / "tree.yaml"
 
 
-def test_check_shows_the_settings_in_effect(otp_main, file):
+def test_check_shows_the_settings_in_effect(otp_main, file, monkeypatch):
+    monkeypatch.setenv("OTP_RUNS_DIR", str(file.parent))  # on a disk, even if /tmp is not
     file.write_text(PRODUCTION + "max_restarts: 7")
     shown = json.loads(otp_main("check", str(file), "--json").stdout)["production"]
     assert [one["max_restarts"] for one in shown["supervisors"].values()] == [7, 5]
