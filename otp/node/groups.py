@@ -165,12 +165,28 @@ class GroupTable:
         notices: list[Effect] = []
         if not self._monitors:
             return notices
-        for group in dict.fromkeys(name for name, _ in joined + left):
-            joined_pids = tuple(pid for name, pid in joined if name == group)
-            left_pids = tuple(pid for name, pid in left if name == group)
-            notices += [
-                (to, GroupChanged(ref, group, joined_pids, left_pids))
-                for (to, ref), wanted in self._monitors.items()
-                if wanted in ("", group)
-            ]
+
+        # One exit can change 100,000 groups, so neither list is scanned once for each group.
+        joined_pids = _by_group(joined)
+        left_pids = _by_group(left)
+        changed = joined_pids | left_pids
+        watchers: dict[str, list[tuple[str, int]]] = {group: [] for group in changed}
+        for monitor, wanted in self._monitors.items():
+            if not wanted:
+                for monitors in watchers.values():
+                    monitors.append(monitor)
+            elif wanted in watchers:
+                watchers[wanted].append(monitor)
+
+        for group, monitors in watchers.items():
+            came = tuple(joined_pids.get(group, ()))
+            went = tuple(left_pids.get(group, ()))
+            notices += [(to, GroupChanged(ref, group, came, went)) for to, ref in monitors]
         return notices
+
+
+def _by_group(memberships: list[Membership]) -> dict[str, list[str]]:
+    pids: dict[str, list[str]] = {}
+    for group, pid in memberships:
+        pids.setdefault(group, []).append(pid)
+    return pids

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 
 import pytest
+from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
@@ -163,3 +164,47 @@ class Cluster(RuleBasedStateMachine):
 
 
 TestCluster = Cluster.TestCase
+
+
+MEMBERSHIPS = st.lists(st.tuples(st.sampled_from("fgh"), st.sampled_from([FAR, "<c.2@b>"])))
+
+
+@given(MEMBERSHIPS, MEMBERSHIPS, st.lists(st.sampled_from(["", "f", "g", "unrelated"])))
+def test_notices_are_ordered_by_change_and_then_by_monitor(joined, left, wanted) -> None:
+    groups = GroupTable("a")
+    groups.updated("b", GroupUpdate(left))
+    for ref, group in enumerate(wanted):
+        groups.monitor(ONE, ref, group)
+
+    expected = []
+    for group in dict.fromkeys(name for name, _ in joined + left):
+        came = tuple(pid for name, pid in joined if name == group)
+        went = tuple(pid for name, pid in left if name == group)
+        refs = [ref for ref, name in enumerate(wanted) if name in ("", group)]
+        expected += [(ONE, GroupChanged(ref, group, came, went)) for ref in refs]
+
+    assert groups.updated("b", GroupUpdate(joined, left)) == expected
+
+
+def test_the_work_of_an_exit_is_in_proportion_to_its_groups() -> None:
+    operations = Counter[str]()
+
+    class Name(str):
+        def __eq__(self, other: object) -> bool:
+            operations["compare"] += 1
+            return str.__eq__(self, other)
+
+        def __hash__(self) -> int:
+            operations["hash"] += 1
+            return str.__hash__(self)
+
+    groups = GroupTable("a")
+    names = [Name(f"user:{number}") for number in range(300)]
+    for name in names:
+        groups.join(name, ONE)
+    for ref, name in enumerate(names):
+        groups.monitor(TWO, ref, name)
+    operations.clear()
+
+    assert len(groups.process_exited(ONE)) == len(names)
+    assert operations.total() < 20 * len(names)
