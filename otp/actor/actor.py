@@ -6,6 +6,7 @@ from typing import Any, ClassVar, NoReturn, cast
 
 from otp.actor.host import ActorServer
 from otp.core.messages import Reason
+from otp.worker.gen_server import warn_of_missing_handler
 from otp.worker.methods import Hints, Method, functions_of, hints_of, is_async, methods_of
 
 
@@ -102,6 +103,8 @@ class Actor:
 
         Annotate `message` with the classes that it accepts. It may be `async`.
         """
+        if type(self).on_message is Actor.on_message:  # not through `super()`
+            warn_of_missing_handler(self, "on_message", message)
 
     # Lower packages ask the class, so that they need not import this one.
 

@@ -103,7 +103,8 @@ class NodeFault(Report, frozen=True):
 class MessagesDropped(Report, frozen=True):
     """The queue to `path` was full: casts were dropped, calls failed with `Overloaded`.
 
-    Or a cast was too long; then `text` says so.
+    Or messages were dropped for the cause in `text`. If their receiver is no process of this node,
+    `text` also names it, and `path` is the root.
     """
 
     count: int = 0

@@ -91,7 +91,7 @@ class _Subscription:
 
     def __init__(self, id: str, handler: EventHandler, accepts: Any, added_by: str) -> None:
         self.id, self.handler, self.added_by = id, handler, added_by
-        self.decode = codec.Decoder(accepts)
+        self.decode = codec.decoder_for("handle_event", accepts)
         self.kinds = [_EVERY] if accepts is Any else [_kind(t) for t in codec.classes_in(accepts)]
         self.deliver: Callable[[Any], None]
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from typing import Any
 
 import otp
 from otp.worker import mailbox
@@ -49,3 +50,41 @@ class Saved(otp.Durable):
 
     def add(self) -> None:
         self.count += 1
+
+
+class Ping(otp.Message, frozen=True):
+    number: int
+
+
+class Listener(otp.Actor):
+    last = None
+
+    def on_message(self, message):
+        self.last = message
+
+    def read(self):
+        return self.last
+
+    def cast_over_lane(self, to: str) -> None:
+        lane = self.otp.lane(to)
+        lane.cast({"text": "hello"})
+        lane.call(otp.sys.GetState())
+
+
+class Delegating(Listener):
+    def on_message(self, message: Ping | otp.Down):
+        otp.Actor.on_message(self, message)
+
+
+class CatchAll(otp.GenServer):
+    def __init__(self):
+        self.got = []
+
+    def handle_call(self, request: Any, sender):
+        return self.got
+
+    def handle_cast(self, message: Any):
+        self.got.append(message)
+
+    def handle_info(self, message: Any):
+        self.got.append(message)

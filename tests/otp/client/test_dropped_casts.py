@@ -7,9 +7,23 @@ import pytest
 
 import otp
 import otp.aio
-from tests.otp.client.receivers import ROW, ROWS, AsyncWriter, Saved, Server, Writer
+from otp.core.codec import ANNOTATE, PICKLE_DROPPED
+from otp.core.reports import MessagesDropped
+from tests.otp.client.receivers import (
+    ROW,
+    ROWS,
+    AsyncWriter,
+    CatchAll,
+    Delegating,
+    Listener,
+    Ping,
+    Saved,
+    Server,
+    Writer,
+)
 from tests.otp.programs import SECONDS_MAX
-from tests.system.help import freeze
+from tests.support.ports import free_ports
+from tests.system.help import freeze, key_file
 
 long = pytest.mark.long
 
@@ -153,3 +167,95 @@ def test_casts_that_a_durable_child_has_queued_at_the_stop(home, capfd, tmp_path
         node.client.whereis("writer", timeout=SECONDS_MAX)
     [line] = [line for line in capfd.readouterr().err.splitlines() if "front" in line]
     assert "were dropped" in line
+
+
+@long
+def test_a_send_to_an_address_without_a_process(home, capfd):
+    with otp.start(tree()) as node:
+        node.send("wirter", 1)
+        node.send("<1.99@a>", 1)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+    assert "wirter were dropped: no process has this address" in only_line(capfd)
+
+
+@long
+def test_the_log_has_the_drops_of_the_last_moment(home, capfd):
+    with otp.start(tree(Server, shutdown=SECONDS_MAX), log="text") as node:
+        node.cast("wirter", 1)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+        assert node.status().ok
+    assert "etl: 1 message dropped (to wirter: no process" in capfd.readouterr().err
+
+
+@long
+@pytest.mark.parametrize("cls", [Writer, Server])
+def test_the_casts_behind_a_crash_are_counted(home, cls):
+    with otp.start(tree(cls), log="none") as node:
+        freeze(node, "writer")
+        for seconds in (-1.0, 0.0, 0.0):  # the first one raises
+            if cls is Server:
+                node.cast("writer", seconds)
+            else:
+                node.ref(cls, "writer").work.cast(seconds)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
+
+        with node.expect(MessagesDropped, "etl/writer", timeout=SECONDS_MAX) as dropped:
+            node.kill("writer", signal=signal.SIGCONT)
+
+    assert dropped.report.count == 2
+
+
+@long
+def test_two_nodes(home, capfd, tmp_path):
+    peers = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
+    options = {"peers": peers, "authkey_file": key_file(tmp_path)}
+    with (
+        otp.start(tree(Listener), name="a", listen=peers["a"], **options) as a,
+        otp.start(tree(Listener), name="b", listen=peers["b"], log="text", **options) as b,
+    ):
+        for request in (a.which_children, a.count_children, a.kill):
+            with pytest.raises(otp.NoProcess, match="use it on node b"):
+                request("writer@b")
+        with pytest.raises(otp.NoProcess, match=r"not processed$"):
+            a.kill("<1.99@a>")
+
+        with b.expect(MessagesDropped, "etl/writer", timeout=SECONDS_MAX):
+            a.send(b.whereis("writer"), {"text": "hello"})
+        a.ref(Listener, "writer", timeout=SECONDS_MAX).cast_over_lane("writer@b")
+
+    errors = capfd.readouterr().err
+    assert f"otp: messages to node b were dropped: {PICKLE_DROPPED.text}\n" in errors
+    assert "writer: a lane refuses pickles" in errors
+
+
+@long
+def test_catch_all_handlers_ask_for_an_annotation_once(home, capfd):
+    as_dict = {"type": "Ping", "number": 7}
+    children = [otp.ChildSpec("actor", Listener), otp.ChildSpec("server", CatchAll)]
+    with otp.start(otp.Supervisor("etl", children)) as node:
+        actor = node.ref(Listener, "actor", timeout=SECONDS_MAX)
+        node.send("actor", {"type": "a dict of the program"})
+        actor.read()
+        assert capfd.readouterr().err == ""
+
+        for _ in range(2):
+            node.send("actor", Ping(7))
+            node.cast("server", Ping(7))
+        node.send("server", Ping(7))
+        assert actor.read() == as_dict
+        assert node.call("server", "read", timeout=SECONDS_MAX) == [as_dict, as_dict]
+
+    errors = capfd.readouterr().err
+    assert errors.count("`on_message` gets a message as a dict") == 1
+    assert errors.count("`handle_cast` gets a message as a dict") == 1
+    assert errors.count(ANNOTATE) == 3  # the third is for what `handle_info` has dropped
+
+
+@long
+@pytest.mark.parametrize(("cls", "warnings"), [(Writer, 1), (Server, 1), (Delegating, 0)])
+def test_a_send_without_a_handler(home, capfd, cls, warnings):
+    with otp.start(tree(cls)) as node:
+        for _ in range(2):
+            node.send("writer", Ping(7) if cls is Delegating else {"text": "hello"})
+        node.get_state("writer", timeout=SECONDS_MAX)
+    assert capfd.readouterr().err.count("drops messages from `send`") == warnings
