@@ -71,6 +71,13 @@ class ConsoleError(Exception):
     """A command failed; the message says what to do."""
 
 
+def later_version(what: str, detail: object) -> ConsoleError:
+    """Returns the error for a vote with a method, rule or value that this version does not know."""
+    return ConsoleError(
+        f"{what} needs a later version of ballot ({detail}); install the version that the nodes run"
+    )
+
+
 @contextmanager
 def lasting_objects() -> Iterator[None]:
     """For a block that loads what stays until the process ends.

@@ -21,7 +21,7 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
-from ballot.cli.command_line import ConsoleError, stderr_joins_stdout
+from ballot.cli.command_line import ConsoleError, later_version, stderr_joins_stdout
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, SLOW, CommandTimeout, Elections, new_id
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
@@ -163,6 +163,10 @@ def _run(run: Callable[..., Awaitable[Any]], arguments: argparse.Namespace) -> i
         is_read_only = asyncio.run(is_read_only_for_server(cluster.run_dir))
         advice = disk_advice(cluster.run_dir, is_read_only=is_read_only)
         raise ConsoleError(f"{error}{advice}") from None
+    except otp.OtpError as error:
+        if isinstance(error.__cause__, msgspec.ValidationError):  # such as a result with a new rule
+            raise later_version("the node's reply", error.__cause__) from None
+        raise
     return 0
 
 
@@ -240,7 +244,10 @@ class ConsoleSession:
             if isinstance(found, Refused) and found.reason == "no_such_election":
                 return None
             if (value := checked(found).value) is not None:
-                return msgspec.convert(value, Definition, strict=False)
+                try:
+                    return msgspec.convert(value, Definition, strict=False)
+                except msgspec.ValidationError as error:
+                    raise later_version(key, error) from None
             # The copy that has answered may be late. Only the writer knows.
             if (await self.stats(key)).status == "absent":
                 return None
@@ -385,6 +392,12 @@ def checked(answer: Any) -> Any:
     return answer
 
 
+def check_method(key: str, definition: Definition) -> None:
+    """Raises ConsoleError if this version does not know the counting method of an election."""
+    if definition.contest.method not in KIND_OF_METHOD:
+        raise later_version(key, f"unknown method {definition.contest.method!r}")
+
+
 # ------------------------------------------------------------ commands
 
 
@@ -473,6 +486,7 @@ async def _cast(session: ConsoleSession, arguments: argparse.Namespace) -> None:
         keys = ", ".join(questions)
         raise ConsoleError(f"{key} has {len(questions)} questions; cast a ballot for each: {keys}")
     definition = questions[key]
+    check_method(key, definition)
     ballot = Ballot(credential, choice_of(arguments.choices, definition.contest))
     fields: dict[str, Any] = {"actor": credential, "ballot": ballot}
     if definition.has_codes:  # the new ballot replaces the one that counts now
@@ -507,6 +521,7 @@ async def _results(session: ConsoleSession, arguments: argparse.Namespace) -> No
     questions = await session.questions(arguments.key)
     found, lines = {}, list[str]()
     for key, definition in questions.items():
+        check_method(key, definition)
         outcome = checked(await session.elections.outcome(key, count=True))
         result = outcome.result
         now = present(definition, result.changes or UNCHANGED)

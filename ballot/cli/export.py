@@ -12,8 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from ballot.actors.counting import CountedLog
+from ballot.actors.ledger import UnknownEvent
 from ballot.cli.command_line import ConsoleError
-from ballot.cli.console import KEY_HELP, ConsoleSession, checked, connects
+from ballot.cli.console import KEY_HELP, ConsoleSession, check_method, checked, connects
 from ballot.client import RETRYABLE
 from ballot.election.messages import Refused
 from ballot.election.opening import OPENS_ENVELOPES
@@ -45,7 +46,11 @@ async def _export(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     key, folder = arguments.key, arguments.folder
     if folder.exists():
         raise ConsoleError(f"{folder} already exists; choose a new folder")
-    counted = await _closed_election(session, key)
+    try:
+        counted = await _closed_election(session, key)
+    except UnknownEvent as error:
+        raise ConsoleError(f"{key}: {error}") from None
+    check_method(key, counted.definition)
     data = counted.exported(folder, key)
     save(data)
     next_ = f"next: ballot count {shlex.quote(str(folder))}"

@@ -133,6 +133,8 @@ class SiteClient:
                     return read(answer)
             except (OSError, HTTPException, msgspec.DecodeError, Unavailable) as error:
                 problem = f"{self._bases[0]}: {error or type(error).__name__}"
+                if isinstance(error, msgspec.ValidationError):  # such as an unknown rule
+                    problem += "; if the site runs a later version of ballot, install that version"
                 self._bases.append(self._bases.pop(0))
         raise Unavailable(problem)
 

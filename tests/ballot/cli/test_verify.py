@@ -125,6 +125,16 @@ def test_a_good_file_is_a_few_lines_that_people_can_quote(
     )
 
 
+def test_a_rule_from_a_later_version(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    files = export(tmp_path)
+    files["counts.json"]["result"]["rules"]["cap"] = 2
+
+    code, text = verify(capsys, write(tmp_path, files))
+
+    assert code == 2
+    assert "if a later version of ballot wrote this export" in text
+
+
 def test_one_signature_may_be_missing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     files = export(tmp_path)
     files["counts.json"]["counts"]["NY"] = "did not answer"
