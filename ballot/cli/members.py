@@ -58,6 +58,7 @@ from ballot.office.draft.election_file import (
     read_election_file,
     read_voters,
 )
+from ballot.office.draft.seal_warnings import about_seats
 from ballot.office.members.duplicates import rows_listed_twice
 from ballot.office.members.language_column import language_match, spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
@@ -115,6 +116,7 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     file = read_election_file(arguments.file, notes)
     for question in file.questions if isinstance(file, PaperFile) else (file,):
         notes += _unused_rules(question)
+        notes += [f"{question.title!r}: {text}" for text in about_seats(question.contest())]
     if isinstance(file, PaperFile):
         await _create_paper(session, arguments, file, notes)
         return

@@ -50,7 +50,8 @@ class Candidate(msgspec.Struct, frozen=True):
     write_in: bool = False
     """Marks an undeclared write-in, for the rule `undeclared_write_ins_eliminated_first`."""
     none_of_the_above: bool = False
-    """Marks the option "none of the above". If it wins, nobody is elected."""
+    """Marks the option "none of the above". If it wins, its seat remains vacant. It can win only
+    one seat."""
     about: str | UnsetType = UNSET
     """A description that the ballot paper shows below the name. Requires `roll="codes"`."""
 
@@ -75,12 +76,12 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     duplicate: Literal["skip"] = "skip"
     """Ranked ballots: if a candidate is ranked more than once, only the highest rank counts."""
     eliminate: Eliminate = "single"
-    """IRV and STV: `single` eliminates one candidate per round. `batch` eliminates as many of the
-    lowest-placed candidates as possible, provided that together they have fewer votes than the
-    next one."""
+    """IRV and STV, except Meek: `single` eliminates one candidate per round. `batch` eliminates as
+    many of the lowest-placed candidates as possible, provided that together they have fewer votes
+    than the next one."""
     undeclared_write_ins_eliminated_first: bool = False
-    """IRV and STV: eliminate undeclared write-ins before all other candidates. An election file
-    cannot mark a candidate as a write-in, so the rule has no effect there."""
+    """IRV and STV, except Meek: eliminate undeclared write-ins before all other candidates. An
+    election file cannot mark a candidate as a write-in, so the rule has no effect there."""
     stop: StopRule = "majority-of-continuing"
     """IRV: `majority-of-continuing` ends the count as soon as a candidate has more than half of the
     ballots that are not exhausted. `two-remain` continues until only two candidates are left."""
@@ -98,18 +99,18 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """STV, except Meek: the quota is votes / (seats + 1), rounded down, plus 1. This applies even
     if the rule is not set."""
     arithmetic: Arithmetic | UnsetType = UNSET
-    """STV: whether the value of a ballot is truncated to four or five decimal places. The default
-    is five for `stv-scottish-wigm`, and four for Minneapolis and Portland."""
+    """STV, except Meek: whether the value of a ballot is truncated to four or five decimal places.
+    The default is five for `stv-scottish-wigm`, and four for Minneapolis and Portland."""
     transfer: Literal["weighted-inclusive-gregory", "meek"] | UnsetType = UNSET
     """STV: all ballots of an elected candidate are transferred, each at a fraction of its value.
     This applies even if the rule is not set. `stv-meek` needs `meek`, so that older versions refuse
     the vote. Election files and the officers' form set it for you."""
     one_transfer_per_stage: bool | UnsetType = UNSET
-    """STV: transfer only the largest surplus between two rounds. By default, only
+    """STV, except Meek: transfer only the largest surplus between two rounds. By default, only
     `stv-scottish-wigm` does this."""
     one_elected_per_stage: bool | UnsetType = UNSET
-    """STV: in each round, elect only the candidate with the largest surplus. Other candidates who
-    have reached the quota continue to receive votes."""
+    """STV, except Meek: in each round, elect only the candidate with the largest surplus. Other
+    candidates who have reached the quota continue to receive votes."""
     ties_allowed: bool | UnsetType = UNSET
     """Schulze: treat several candidates at one rank as equal. By default, this is an overvote."""
     unranked: Literal["tied-last", "not-compared"] | UnsetType = UNSET

@@ -67,7 +67,7 @@ def conditions(definition: Definition, eligible: int | None = None) -> tuple[str
     if contest.method == "motion":
         return (*_quorum(definition, eligible), *_simple_majority(contest))
     over_default = _over_default_option(definition, eligible)
-    return (*_min_turnout(contest), *over_default, _seats(contest), _ties(contest))
+    return (*_min_turnout(contest), *over_default, *_seats(contest), _ties(contest))
 
 
 def _min_turnout(contest: Contest) -> tuple[str, ...]:
@@ -214,9 +214,26 @@ def _over_default_option(definition: Definition, eligible: int | None) -> tuple[
     return (say(quorum, number=text, part=text, name=default), majority)
 
 
-def _seats(contest: Contest) -> str:
-    candidates = sum(not each.none_of_the_above for each in contest.candidates)
-    seats = contest.seats
+def _seats(contest: Contest) -> tuple[str, ...]:
+    """Returns how many can win, and what "none of the above" means if there are several seats."""
+    options = [each.id for each in contest.candidates if each.none_of_the_above]
+    candidates = len(contest.candidates) - len(options)
+    if contest.seats == 1:
+        return (_can_win(1, candidates),)
+
+    rivals = [id for id in options if not is_default_option(contest, id)]
+    text = later("“{name}” counts as a candidate. If it wins a seat, that seat remains vacant.")
+    names = candidate_names(contest) if rivals else {}
+    explained = [say(text, name=names[id].short) for id in rivals]
+    return (_can_win(contest.seats, candidates + len(rivals)), *explained)
+
+
+def is_default_option(contest: Contest, id: str) -> bool:
+    """Returns whether every winner must beat this option, so that it can keep all seats vacant."""
+    return contest.method == "schulze" and id == contest.rules.default_option
+
+
+def _can_win(seats: int, candidates: int) -> str:
     if seats > candidates:
         return say_count(
             candidates,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.messages import Definition
@@ -15,7 +13,7 @@ from ballot.report.conditions import part_text, quorum_text
 from ballot.report.names import candidate_names
 from ballot.report.notes import missed_rules
 from ballot.report.rounds import lacks_quorum
-from ballot.report.sentences import Status, headline, motion_threshold, people
+from ballot.report.sentences import Status, elected, headline, motion_threshold, people
 from ballot.report.shares import hides_totals
 
 DECIDED_BY: dict[TieRuleUsed, str] = {
@@ -64,9 +62,10 @@ def _headline(definition: Definition, result: Result, status: Status, eligible: 
     text = headline(definition, result.winners, status)
     if hides_totals(definition, result):
         return text
+    seated = elected(definition, result.winners)
     if result.undecided:
         tie = _undecided(definition, result.undecided, status)
-        return f"{text}; {tie}" if result.winners else say("A tie: {why}", why=tie)
+        return f"{text}; {tie}" if seated else say("A tie: {why}", why=tie)
     if definition.contest.method == "motion":
         rules = definition.contest.rules
         if rules.majorities or rules.quorums or definition.by_share:
@@ -81,7 +80,7 @@ def _headline(definition: Definition, result: Result, status: Status, eligible: 
     if not result.winners:
         return text
     why = reasons(definition, result, eligible)
-    if is_nobody(definition, result.winners) and _kept_out(definition, result, eligible):
+    if not seated and _kept_out(definition, result, eligible):
         return say("Nobody is elected: {why}", why=why[0])
     return "; ".join((text, *why))
 
@@ -239,19 +238,21 @@ def _kept_out(definition: Definition, result: Result, eligible: int | None) -> s
     )
 
 
-def is_nobody(definition: Definition, winners: Sequence[str]) -> bool:
-    """Returns whether "none of the above" is among the winners."""
-    return any(c.none_of_the_above for c in definition.contest.candidates if c.id in winners)
-
-
 def _empty_seats(definition: Definition, result: Result) -> str:
     seats = definition.contest.seats
-    empty = seats - len(result.winners) - (result.undecided.seats if result.undecided else 0)
-    if empty < 1 or is_nobody(definition, result.winners):
+    seated = elected(definition, result.winners)
+    options = [id for id in result.winners if id not in seated]
+    empty = seats - len(seated) - (result.undecided.seats if result.undecided else 0)
+    if empty < 1 or (options and not seated):  # the headline says that nobody is elected
         return ""
-    return say_count(
+
+    vacant = say_count(
         empty,
         "{n} of {seats} seats remains vacant",
         "{n} of {seats} seats remain vacant",
         seats=seats,
     )
+    if not options:
+        return vacant
+    names = people(options, candidate_names(definition.contest))
+    return say("{text}, as voters also chose “{names}”", text=vacant, names=names)

@@ -21,6 +21,7 @@ import pytest
 from ballot.cli.command_line import _parser as ballot_parser
 from ballot.cluster.node import NodeFile, load_node
 from ballot.election.messages import Paper
+from ballot.election.validation import NOT_FOR_MEEK
 from ballot.office.draft.election_file import ElectionFile, PaperFile
 from docs.references import commands, environment, markdown, pages, source
 from otp.cli.main import parser as otp_parser
@@ -274,3 +275,9 @@ def test_every_variable_is_in_a_page_or_internal(package: str, folder: str) -> N
     assert used - known - NOT_VARIABLES == set(), "add them to docs/references/environment.py"
     unused = {name for name in documented - used if not name.endswith("_NUM_THREADS")}
     assert unused == set(), "the source no longer uses these"
+
+
+def test_exactly_the_rules_that_meek_refuses_say_so() -> None:
+    rows = re.findall(r"^\| `(\w+)` \|.*except Meek", page("elections/election-file.md"), re.M)
+
+    assert sorted(rows) == sorted(NOT_FOR_MEEK)

@@ -118,7 +118,8 @@ class Person(msgspec.Struct, forbid_unknown_fields=True):
     about: str | UnsetType = UNSET
     """A description that the ballot paper shows below the name. Requires `people`."""
     none_of_the_above: bool = False
-    """Marks the option "none of the above". If it wins, nobody is elected."""
+    """Marks the option "none of the above". If it wins, its seat remains vacant. It can win only
+    one seat."""
 
 
 class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -14,8 +14,7 @@ from ballot.i18n.numbers import percent
 from ballot.report.bars import Bars
 from ballot.report.html import Site
 from ballot.report.names import candidate_names
-from ballot.report.reason import is_nobody
-from ballot.report.sentences import WINNERS_MAX, people
+from ballot.report.sentences import WINNERS_MAX, elected, people
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.fresh import page_timeout
@@ -74,7 +73,8 @@ def _with_list(
     known: KnownElection, headline: str, winners: Sequence[str]
 ) -> tuple[str, tuple[str, ...]]:
     """Moves many winners from a headline to a list. Reasons, such as ties, stay in place."""
-    if len(winners) <= WINNERS_IN_SENTENCE_MAX or is_nobody(known.present, winners):
+    winners = elected(known.present, winners)
+    if len(winners) <= WINNERS_IN_SENTENCE_MAX:
         return headline, ()
     names = candidate_names(known.present.contest)
     named, counted = people(winners, names, most=WINNERS_MAX), people(winners, names, most=0)

@@ -127,13 +127,16 @@ def question(number: int, definition: m.Definition, form: Form, seed: str) -> Qu
         random.Random(f"{seed} {number}").shuffle(rows)
         rows += last
     most = most_marks(contest)
+    hint = texts.hint(kind, most, len(rows))
+    if contest.method == "star" and contest.seats > 1:
+        hint += " " + say(texts.FOR_EACH_SEAT)
     return QuestionFields(
         number,
         definition.title,
         wording_of(definition, is_first=number == 1),
         kind,
         most,
-        texts.hint(kind, most, len(rows)),
+        hint,
         tuple(rows),
         contest.method == "motion" and "abstain" in motion_answers(contest),
         conditions(definition),

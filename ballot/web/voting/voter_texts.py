@@ -27,6 +27,7 @@ NEEDS = later(
     "Your own device seals your ballot. This requires JavaScript, an https address and a browser "
     "from 2021 or later. Without them, nothing is sent. Please open your link on another device."
 )
+FOR_EACH_SEAT = later("The count is repeated for each seat, without those already elected.")
 VOTES_FOR = later("You are voting on behalf of {name}.")
 LOCAL_TIME = later("Your local time: {time}.")
 CODE = later("Your code")

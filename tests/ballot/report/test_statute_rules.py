@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from ballot.report.result_page import ResultPage, render
 from ballot.report.result_text import result_text
 from ballot.report.shares import public_result
 from ballot.report.tables import result_csv
+from ballot.web.public.vote_page import _with_list
 from tests.ballot.report.results import counted
 
 MEEK = {"a b": 50, "a": 11, "b": 10, "c": 22, "d": 7}
@@ -57,6 +59,46 @@ def test_meek_explains_its_falling_quota_in_rounded_figures():
         assert "The quota falls when ballots run out of choices" in text
         assert not re.search(r"\d\.\d{3}", text)
     assert ",quota,,33.333333334," in result_csv(definition, result)
+
+
+@pytest.mark.parametrize("seats", [1, 2])
+def test_schulze_for_several_seats_says_that_it_is_not_proportional(seats):
+    for text in shown(*election("schulze", {"abcd": 7, "cbad": 3}, seats=seats)):
+        assert ("not proportional: a majority can fill every seat" in text) == (seats > 1)
+
+
+def with_option(definition):
+    """Marks the last candidate as "none of the above"."""
+    *people, last = definition.contest.candidates
+    candidates = (*people, replace(last, none_of_the_above=True))
+    return replace(definition, contest=replace(definition.contest, candidates=candidates))
+
+
+@pytest.mark.parametrize("method", [each for each in METHODS if each not in ("irv", "motion")])
+def test_none_of_the_above_leaves_only_its_own_seat_vacant(method):
+    definition, result = election(method, {"a": 40, "b": 30, "d": 26, "c": 4}, seats=3)
+
+    for text in shown(with_option(definition), result):
+        assert "A and B win; 1 of 3 seats remains vacant, as voters also chose “D”" in text
+        assert "Nobody is elected" not in text
+        assert "3 of the 4 candidates can win. “D” counts as a candidate." in text
+
+
+@pytest.mark.parametrize("seats", [1, 3])
+def test_nobody_is_elected_if_only_none_of_the_above_wins(seats):
+    definition, result = election("plurality", {"d": 5}, seats=seats)
+
+    headline = headline_with_reason(with_option(definition), result, "certified")
+
+    assert headline == "Nobody is elected: the winning choice is D"
+
+
+def test_a_tie_beside_none_of_the_above_can_still_elect_somebody():
+    definition, result = election("plurality", {"d": 5, "a": 2, "b": 2}, seats=2, tie="officers")
+
+    headline = headline_with_reason(with_option(definition), result, "closed")
+
+    assert headline.startswith("A tie: A and B")
 
 
 def test_bloc_star_shows_each_seat():
@@ -109,3 +151,14 @@ def test_a_motion_without_its_quorum_has_no_line_to_cross(voters, has_line):
     chart = bars(definition, result, candidate_names(definition.contest))
     assert (chart.needed is not None) == has_line
     assert (chart.note == "Quorum: 13 ballots.") != has_line
+
+
+def test_a_list_of_many_winners_omits_none_of_the_above():
+    definition, result = counted("a b c d e f", dict.fromkeys("abcdf", 1), "stv-meek", seats=5)
+    definition = with_option(definition)
+    headline = headline_with_reason(definition, result, "certified")
+
+    short, names = _with_list(SimpleNamespace(present=definition), headline, result.winners)
+
+    assert short.startswith("4 candidates win; 1 of 5 seats remains vacant")
+    assert len(names) == 4

@@ -248,3 +248,18 @@ def test_nodes_and_sites_tell_what_they_can_do(cluster: RealCluster) -> None:
     assert {node["version"] for node in status["nodes"].values()} == {otp.__version__}
     versions = {name: site["version"] for name, site in status["sites"].items()}
     assert versions == dict.fromkeys(cluster.sites.urls, otp.__version__)
+
+
+@IN_MEMORY
+def test_create_warns_that_none_of_the_above_wins_only_one_seat(
+    cluster: AnyCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "board.yaml").write_text(
+        "key: lake/seats\ntitle: Board\nmethod: approval\nseats: 2\n"
+        "candidates: {a: Ann, b: Bo, x: {name: Start again, none_of_the_above: true}}\n"
+    )
+
+    created = cluster.ballot("create", str(tmp_path / "board.yaml"))
+
+    assert created.returncode == 0
+    assert "“Start again” counts as a candidate, so it can win only one seat" in created.stderr

@@ -8,9 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.election.counting.tally import count
-from ballot.election.messages import Choice, Rules
+from ballot.election.messages import Candidate, Choice, Rules
 from ballot.election.validation import KIND_OF_METHOD
+from ballot.i18n.language import languages
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from ballot.report.names import NOBODY
 from tests.ballot.samples import AT, definition
 
 
@@ -32,6 +34,8 @@ from tests.ballot.samples import AT, definition
         ("motion", {"rules": Rules(quorums=("20 votes",))}, ""),
         ("motion", {"rules": Rules(quorums=("21 votes",))}, "Quorum: 21 votes. Only 20 members"),
         ("schulze", {"rules": Rules(quorum=5)}, "The quorum of 5 has no effect"),
+        ("schulze", {}, ""),
+        ("schulze", {"seats": 2}, "With several seats, this method is not proportional"),
         ("plurality", {"seats": 2}, ""),
         ("plurality", {"seats": 3}, "There is a seat for every candidate"),
         ("stv-scottish-wigm", {"seats": 4}, "There is a seat for every candidate"),
@@ -48,6 +52,56 @@ def test_with_a_seat_for_each_it_says_who_wins_without_a_vote(method: str) -> No
     (text,) = doubts([given], 20, AT)
     result = count(given, {Choice(KIND_OF_METHOD[method], (("a",),)): 1})
     assert ("without any votes" in text) == (len(result.winners) == 3)
+
+
+def with_options(*names: str, method: str = "stv-scottish-wigm", **fields: Any) -> str:
+    """Returns the warnings about three candidates and these options, whose ids are numbers."""
+    given = definition(method, **fields)
+    options = (Candidate(str(number), name) for number, name in enumerate(names))
+    contest = replace(given.contest, candidates=(*given.contest.candidates, *options))
+    return " ".join(doubts([replace(given, contest=contest)], 20, AT))
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Re-open nominations",
+        "REOPEN NOMINATIONS",
+        "RON (re open the nominations)",
+        "RON",
+        "r.o.n.",
+        "None of the above",
+        "NOTA",
+        "Nobody",
+        "Keiner der Kandidaten",
+        "Kandidatenliste wieder öffnen",
+        "Rouvrir les candidatures",
+        "Ninguno de los anteriores",
+        "Проти всіх",
+        "إعادة فتح باب الترشح",
+    ],
+)
+def test_an_option_against_all_candidates_can_win_only_one_seat(name: str) -> None:
+    assert f"“{name}” counts as a candidate, so it can win only one" in with_options(name, seats=2)
+    assert with_options(name, seats=1) == ""
+
+
+@pytest.mark.long
+def test_none_of_these_is_recognised_in_each_language() -> None:
+    for language in languages().values():
+        assert "only one seat" in with_options(language.text(NOBODY), seats=2), language.code
+
+
+@pytest.mark.parametrize("name", ["Ron", "RON SMITH", "Aaron", "Cap Diaz", "Reopen the pool"])
+def test_other_names_get_no_warning(name: str) -> None:
+    assert with_options(name, seats=2) == ""
+
+
+def test_no_warning_if_all_seats_can_stay_vacant() -> None:
+    rules = Rules(default_option="0")
+
+    assert with_options("RON 1", "RON 2", seats=2) == ""
+    assert "only one seat" not in with_options("RON", method="schulze", seats=2, rules=rules)
 
 
 def test_a_time_that_is_over_and_two_equal_questions() -> None:

@@ -18,6 +18,13 @@ from tests.ballot.samples import definition, ranked
 METHODS = ("irv", "star", "approval", "plurality", "motion", "schulze", "stv-scottish-wigm")
 
 
+@pytest.mark.parametrize("seats", [1, 2])
+def test_star_for_several_seats_says_that_the_count_is_repeated(seats: int) -> None:
+    hint = question(1, definition("star", seats=seats), {}, "seed").hint
+
+    assert ("repeated for each seat" in hint) == (seats > 1)
+
+
 def read(text: str, method: str = "irv", **given: Any) -> Choice:
     return read_choice(1, definition(method, **given), parse_qs(text, keep_blank_values=True))
 
