@@ -131,7 +131,7 @@ class Result(msgspec.Struct, frozen=True):
     method: str
     rules: Rules
     winners: tuple[str, ...]
-    """Candidate ids in order of election. A candidate without votes never wins."""
+    """Candidate ids in order of election."""
     ballots: Number
     votes: Number
     blank: Number
