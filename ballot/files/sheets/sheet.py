@@ -68,6 +68,8 @@ class Sheet:
         self.is_turned = False
         self.comments: Mapping[int, str] = {}
         """The lines that `without` has removed, and how they begin."""
+        self.with_titles: Sheet | None = None
+        """The sheet from which titles were removed to get this one."""
         self.empty = 0
         """How many rows at the end have only separators."""
         step = 1
@@ -117,6 +119,8 @@ class Sheet:
 
     def turned(self) -> Sheet:
         """Returns a small table with columns instead of rows."""
+        if self.with_titles:  # a title becomes a column, which `--read columns=` must count
+            return self.with_titles.turned()
         width = max(map(len, self.rows))
         rows = [[*row, *[""] * (width - len(row))] for row in self.rows]
         text = io.StringIO()
@@ -238,9 +242,15 @@ def read_sheets(
             sheets.append(Sheet(file, "", separator, read))
         except FileError as error:  # such as a quotation mark that ends with another separator
             problem = problem or error
-    if problem and not any(sheet.rows and len(sheet.rows[0]) > 1 for sheet in sheets):
+    if problem and not any(map(_begins_with_cells, sheets)):
         raise problem
     yield from sheets
+
+
+def _begins_with_cells(sheet: Sheet) -> bool:
+    """Returns whether a sheet's own separator splits its first line, not counting titles."""
+    rows = (row for row in sheet.rows if len(row) > 1 or not {*SEPARATORS}.isdisjoint(row[0]))
+    return len(next(rows, ())) > 1
 
 
 def _joined(

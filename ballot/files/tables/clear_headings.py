@@ -332,7 +332,8 @@ def _question_column(body: Body) -> int | None:
     """Returns the only column that `question=` names, unless it names a title or a grid."""
     table = body.table
     wanted = key(table.told.question or "")
-    titles = (cell for row in table.rows[: max(0, body.head)] for cell in row)
+    titles = [cell for row in table.rows[: max(0, body.head)] for cell in row]
+    titles += table.sheet.comments.values()
     if not wanted or len(table.form.columns) > 1:
         return None
     found = [j for j in table.all if wanted == key(body.headings[j])]

@@ -41,8 +41,13 @@ def has_only(cells: Sequence[str], labels: Set[str]) -> bool:
     return has_label
 
 
-def verdict_columns(grid: Reading, kind: BallotKind, seats: int) -> Iterator[int]:
-    """Yields the column that alone says "Rejected", if it seems to tick off the other ballots."""
+def verdict_columns(
+    grid: Reading, kind: BallotKind, seats: int, *, with_possible: bool = False
+) -> Iterator[int]:
+    """Yields the column that alone says "Rejected", if it seems to tick off the other ballots.
+
+    `with_possible`: also if its marks vary like a candidate's, which is only enough for a note.
+    """
     rows = [row for _, row in grid.rows()] if grid.shape == "grid" and kind != "r" else []
     labelled = [j for j in grid.columns if any(key(row[j]) in INVALID_LABELS for row in rows)]
     if len(labelled) != 1:
@@ -54,7 +59,11 @@ def verdict_columns(grid: Reading, kind: BallotKind, seats: int) -> Iterator[int
     (j,) = labelled
     beside = [row[j] for row in rows if any(is_chosen(row[i]) for i in grid.columns if i != j)]
     has_one_choice = kind == "v" and seats == 1 and all((number(c) or 0) < 2 for c in beside)
-    if mostly(map(is_chosen, beside)) and (has_one_choice or len({*beside}) == 1):
+    is_likely = mostly(map(is_chosen, beside)) and (has_one_choice or len({*beside}) == 1)
+
+    # Tellers usually write "spoilt" in the first column, whoever its candidate is.
+    is_unusual = j == grid.columns[-1] or any(key(row[j]) == "rejected" for row in rows)
+    if is_likely or (with_possible and is_unusual and any(map(is_chosen, beside))):
         yield j
 
 

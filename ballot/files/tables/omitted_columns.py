@@ -6,6 +6,7 @@ tell them apart, so `table.py` asks, or adds a note, if such a column changes th
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 
@@ -16,9 +17,12 @@ from ballot.files.sheets.cells import key, kind_of, number
 from ballot.files.tables.ballots import listed_lines
 from ballot.files.tables.headings import may_be_name
 from ballot.files.tables.invalid_ballots import has_only
-from ballot.files.tables.questions import Answer, Doubt, answer
-from ballot.files.tables.roles import FEW, SCORES, Reading, SourceTable, whole
+from ballot.files.tables.questions import Answer, Doubt, ReadOptions, answer
+from ballot.files.tables.roles import FEW, SCORES, Reading, SourceTable, columns_named, whole
 from ballot.i18n.numbers import listing
+
+_COUNT_AND_VOTE = re.compile(r"\d+ ?(?::(?!\d\d)|[x\u00d7*]) ?(\S*)")
+"""Matches the first cell of `13: 5,4,1` or `13x5,4,1`, but not a time such as 13:05."""
 
 
 class Omitted(NamedTuple):
@@ -68,6 +72,34 @@ def together(columns: Sequence[Omitted]) -> Omitted:
     """Returns several columns as the subject of one question."""
     labels = tuple(label for column in columns for label in column.labels)
     return Omitted(labels, frozenset(line for column in columns for line in column.lines))
+
+
+def about_counts_in_cells(reading: Reading, told: ReadOptions) -> tuple[Doubt, str] | None:
+    """Returns a question, and the note that replaces it, if lines are written as `13: 5,4,1`.
+
+    Both the first candidate and the numbers of ballots are then lost, so any winner may be wrong.
+    """
+    is_left_out = reading.shape == "grid" and min(reading.columns) == 1 and reading.count != 0
+    is_ignored = any(0 in columns_named(reading.headings, name) for name in told.ignore)
+    if not is_left_out or is_ignored or told.columns:
+        return None
+
+    for line, row in reading.rows():
+        found = _COUNT_AND_VOTE.fullmatch(row[0])
+        if found and kind_of(found[1]) != "text":
+            label = reading.label(0)
+            ignore = answer("yes", f"ignore={label}")
+            problem = (
+                f"The column {label!r} seems to have a number of ballots before each vote, such as "
+                f"{row[0]!r} on line {line}. To count it, move those numbers to a column of their "
+                "own with the heading Votes."
+            )
+            note = (
+                f"{problem} It was not counted, and each line was one ballot, so the result may be "
+                f"wrong. If the column has no votes, use {ignore.options()}."
+            )
+            return Doubt(f"{problem} Do you want to count without it?", (ignore,)), note
+    return None
 
 
 def with_unused_crosses(table: SourceTable, reading: Reading) -> Reading:

@@ -65,6 +65,7 @@ from ballot.files.tables.named_columns import (
 )
 from ballot.files.tables.omitted_columns import (
     Omitted,
+    about_counts_in_cells,
     omitted_columns,
     together,
     with_unused_crosses,
@@ -102,6 +103,7 @@ from ballot.files.tables.shapes import (
     read_words,
     with_contest,
 )
+from ballot.files.tables.titles import about_second_line, without_titles
 from ballot.files.tables.unexplained import about_unexplained, unexplained_lines
 from ballot.files.tables.voters import about_repeats, notes_about_voters, with_voters
 from ballot.i18n.numbers import listing
@@ -179,7 +181,8 @@ class _TableFile:
         self._notes: list[str] = []
         expected = EXPECTED[KIND_OF_METHOD[method]]
         sheets = read_sheets(file, expected, self._notes)
-        self._sheets = [without_comments(sheet, told) for sheet in sheets if sheet.end]
+        tables = [without_comments(sheet, told) for sheet in sheets if sheet.end]
+        self._sheets = without_titles(tables, told)
 
     def settled(
         self, told: ReadOptions, *, confirm_defaults: bool, confirm_columns: bool = False
@@ -206,6 +209,12 @@ class _TableFile:
             ):
                 raise AmbiguousTable(self._file, about_unexplained(reading, problem))
             implied.append(f"{problem} The result may be wrong; check how the file was read.")
+
+        if counts := about_counts_in_cells(reading, told):
+            question, note = counts
+            if confirm_columns:
+                raise AmbiguousTable(self._file, question)
+            implied.append(note)
 
         for omitted, outcome in self._decisive_columns(data, reading, told):
             if confirm_columns:
@@ -248,7 +257,8 @@ class _TableFile:
         names = [candidate.name for candidate in data.definition.contest.candidates]
         defaults += about_invalid_options(names, told)
         defaults += about_invalid_beside(reading, _labels(reading, self._method), told)
-        for j in verdict_columns(reading, KIND_OF_METHOD[self._method], self._seats):
+        kind = KIND_OF_METHOD[self._method]
+        for j in verdict_columns(reading, kind, self._seats, with_possible=True):
             if reading.label(j) not in told.candidate:
                 defaults.append(about_verdict(reading.label(j)))
         possible = _possible_winners(data) if defaults else ()
@@ -890,7 +900,11 @@ def _read_lists(table: SourceTable) -> Reading | None:
 
     if titled and titled.ranks:
         return titled
-    if titled is None or are_surnames([row[0] for row in lists.rows[1:]]):
+    if are_surnames([row[0] for row in lists.rows[1:]]):
+        return in_cells
+    if doubt := about_second_line(table, in_cells):
+        in_cells = msgspec.structs.replace(in_cells, doubts=(*in_cells.doubts, doubt))
+    if titled is None:
         return in_cells
     has_names = titled.shape in ("cell", "tally") or read_named(table) is not None
     has_ranks = titled.shape == "ranking" and any(map(rank_in_header, titled.headings))

@@ -206,3 +206,45 @@ def test_a_remark_that_calls_deciding_ballots_spoilt_gets_a_note(load):
 def test_spoilt_lines_without_votes_get_no_note_of_their_own(load):
     (note,) = load(papers("spoilt").replace("spoilt", "torn", 1)).notes
     assert "'Ann' would win" in note
+
+
+@pytest.mark.parametrize(
+    ("method", "lines"),
+    [
+        ("star", "13: 5,4,1/9: 0,1,5/4: 5,0,2"),
+        ("star", "13:5,4,1/9:0,1,5/4:5,0,2"),
+        ("star", "13 x 5,4,1/9 x 0,1,5/4 x 5,0,2"),
+        ("star", "0,5,1/9: 0,1,5/8: 0,1,4/0,5,2"),
+        ("approval", "13: x,x,/9: ,,x/4: x,,x"),
+    ],
+)
+def test_a_number_of_ballots_before_the_first_vote_is_a_note_or_a_question(load, method, lines):
+    text = "Ann,Ben,Cy\n" + lines.replace("/", "\n")
+
+    assert "'Ann' seems to have a number of ballots" in load(text, method=method).notes[0]
+    with pytest.raises(AmbiguousTable, match="heading Votes") as asked:
+        load(text, method=method, confirm_columns=True)
+    (answer,) = asked.value.doubt.answers
+    assert not load(text, *answer.read, method=method, confirm_columns=True).notes
+
+
+def test_a_time_is_no_number_of_ballots(load):
+    assert not load("At,Ann,Ben\n9:05,5,1\n13:10,4,2\n13:10:05,4,2\n", method="star").notes
+
+
+@pytest.mark.parametrize(
+    ("method", "lines"),
+    [("star", "1,3,5/2,0,3/,,rejected/3,2,4"), ("approval", "1,,1/,1,1/,,rejected/1,,0/,1,1")],
+)
+def test_a_winning_column_with_varying_marks_and_verdicts_gets_a_note(load, method, lines):
+    text = "Ann,Ben,Dues\n" + lines.replace("/", "\n")
+
+    data = load(text, method=method, confirm_defaults=True)
+
+    assert counted(data).winners == ("Dues",)
+    assert data.notes[0].startswith("Is 'Dues' a candidate?")
+    assert not load(text, "candidate=Dues", method=method).notes
+
+
+def test_spoilt_in_the_first_column_casts_no_doubt_on_its_candidate(load):
+    assert not load("Ann,Ben,Cy\n5,3,1\n3,0,2\nspoilt,,\n4,2,3\n", method="star").notes
