@@ -104,11 +104,17 @@ class MessagesDropped(Report, frozen=True):
     """The queue to `path` was full: casts were dropped, calls failed with `Overloaded`.
 
     Or messages were dropped for the cause in `text`. If their receiver is no process of this node,
-    `text` also names it, and `path` is the root.
+    `text` also names it, and `path` is the root. Messages that are `undeliverable` had no receiver
+    that could take them. `otp_messages_dropped_total` leaves those out, since alerts on that metric
+    are about capacity.
     """
 
     count: int = 0
     text: str = ""
+    undeliverable: bool = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return reduce_with_optional(self, "undeliverable")
 
 
 class PeerUp(Report, frozen=True):

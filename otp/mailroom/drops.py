@@ -10,7 +10,7 @@ CAUSES_MAX = 20
 """So many receivers and causes are told apart, since a program can make up countless addresses."""
 PAUSE_SECONDS_MAX = 60.0
 """While drops go on, the pause between their reports doubles up to this time."""
-_OTHERS = ("", "to further addresses")
+_OTHERS = ("", "to further addresses", True)
 
 
 class _Count(msgspec.Struct):
@@ -23,11 +23,11 @@ class DropCounts:
     """The dropped messages of a mailroom, by receiver and cause."""
 
     def __init__(self) -> None:
-        self._counts: dict[tuple[str, str], _Count] = {}
+        self._counts: dict[tuple[str, str, bool], _Count] = {}
 
-    def add(self, address: str, text: str) -> None:
+    def add(self, address: str, text: str, *, undeliverable: bool = True) -> None:
         """Counts one message. See `Dropped` for the arguments."""
-        cause = address, text
+        cause = address, text, undeliverable
         if cause not in self._counts and len(self._counts) >= CAUSES_MAX:
             cause = _OTHERS
         self._counts.setdefault(cause, _Count()).unreported += 1
@@ -35,14 +35,15 @@ class DropCounts:
     def take_due(self, now: float) -> list[Dropped]:
         """Returns the reports that are due, and forgets the causes that have ended."""
         reports = []
-        for (address, text), count in list(self._counts.items()):
+        for cause, count in list(self._counts.items()):
             if now < count.due_at:
                 continue
             if not count.unreported:
-                del self._counts[address, text]
+                del self._counts[cause]
                 continue
 
-            reports.append(Dropped(address, count.unreported, text))
+            address, text, undeliverable = cause
+            reports.append(Dropped(address, count.unreported, text, undeliverable))
             count.unreported = 0
             count.pause = min(2 * count.pause, PAUSE_SECONDS_MAX)
             count.due_at = now + count.pause

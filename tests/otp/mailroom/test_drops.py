@@ -53,7 +53,7 @@ def test_an_address_without_a_receiver(room, kind, to, text):
     for _ in range(3):
         room.send(room.sender, kind, to)
 
-    assert room.drops() == [Dropped("", 3, text)]
+    assert room.drops() == [Dropped("", 3, text, True)]
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_pickles_for_a_group_on_another_node_give_one_report(room, kind):
     for number in range(50):
         room.send(room.sender, kind, f"<c.{number}@b>", **PICKLED)
 
-    assert room.drops() == [Dropped("", 50, f"to node b: {codec.PICKLE_DROPPED.text}")]
+    assert room.drops() == [Dropped("", 50, f"to node b: {codec.PICKLE_DROPPED.text}", True)]
     assert len(taken(peer)) == 50
 
 
@@ -93,7 +93,7 @@ def test_pickles_for_a_group_on_another_node_give_one_report(room, kind):
 def test_the_receiving_node_reports_a_pickle_too(room, kind):
     room.send(room.client(), kind, room.sender.process, **PICKLED)
 
-    assert room.drops() == [Dropped(room.sender.process, 1, codec.PICKLE_DROPPED.text)]
+    assert room.drops() == [Dropped(room.sender.process, 1, codec.PICKLE_DROPPED.text, True)]
     assert taken(room.sender) == []
 
 
@@ -104,7 +104,7 @@ def test_messages_that_have_waited_for_a_connection_in_vain(room):
 
     room.peers["b"].disconnect("refused")
 
-    assert room.drops() == [Dropped("", 1, "to store@b: node b is not connected")]
+    assert room.drops() == [Dropped("", 1, "to store@b: node b is not connected", True)]
 
 
 def test_lasting_drops_are_all_counted_in_few_reports():
@@ -130,4 +130,4 @@ def test_made_up_addresses_are_bounded_and_forgotten():
 
     assert counts.take_due(10) == []
     counts.add("", "to another")
-    assert counts.take_due(11) == [Dropped("", 1, "to another")]
+    assert counts.take_due(11) == [Dropped("", 1, "to another", True)]

@@ -142,6 +142,7 @@ def test_reports_are_counted() -> None:
         GaveUp("root", 0.0),
         MessagesDropped("root/x", 0.0, 5),
         MessagesDropped("root/x", 0.0, 2),
+        MessagesDropped("root/x", 0.0, 9, "it exited before handling them", undeliverable=True),
         NodeFault("a", 0.0, "x"),
         StrangerRejected("1.2.3.4:5", 0.0, 3, "x"),
         PeerUp("b", 0.0),
