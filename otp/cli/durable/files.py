@@ -59,14 +59,17 @@ def back_up(arguments: argparse.Namespace) -> None:
     doubts = []
     for child in saved.lacks_children:
         if child in declared:
-            doubts.append(f"this backup lacks {child}, which is not running; see `otp status`")
+            way_out = "restart the node to start it again, or remove it from the tree"
+            doubts.append(f"this backup lacks {child}, which is not running; {way_out}")
         else:
             doubts.append(f"this backup lacks {child}, which was in the file that it replaces")
     for child in saved.unchecked:
         doubts.append(f"could not check whether the data of {child} is missing; see `otp status`")
+    for child in saved.other_data:
+        doubts.append(f"{child} has another data folder than at the earlier backup")
     if saved.lacks_data:
         kept = f", so the earlier backup is kept as {saved.kept}" if saved.kept else ""
-        warn(f"the data of a child is missing{kept}; see `otp status`")
+        warn(f"the data of {', '.join(saved.missing_data)} is missing{kept}; see `otp status`")
     elif saved.kept:
         doubts.append(f"the earlier file may hold more, so it is kept as {saved.kept}")
     add_notes(arguments, *(f"warning: {doubt}" for doubt in doubts))
@@ -79,12 +82,12 @@ def restore(arguments: argparse.Namespace) -> None:
         summary = archive.restore(call, children, arguments.restore, arguments.without or ())
     for path, counts in summary.left_out.items():
         warn(f"left out {path}, which is no durable child of this node ({counts})")
-    _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
-    if summary.lacks_data:
-        warn("this backup was made while data was missing; look for a *.kept-* file beside it")
     for child in children:
         if child not in summary.children:
             add_notes(arguments, f"warning: this backup lacks {child}, so that was not restored")
+    _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
+    if summary.lacks_data:
+        warn("this backup was made while data was missing; look for a *.kept-* file beside it")
     warn_of_mismatches(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(

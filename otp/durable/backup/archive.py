@@ -24,10 +24,12 @@ from otp.core.tree import FRONT
 from otp.durable.backup import live
 from otp.durable.backup.earlier import (
     MISSING_DATA,
+    UNCHECKED,
+    children_with,
     contents_of,
+    data_ids,
     keep_earlier,
     standing_warnings,
-    unchecked_children,
 )
 from otp.durable.backup.export import replacing
 from otp.durable.backup.importing import Source, restore_together
@@ -81,6 +83,9 @@ class Saved(Summary):
     """The durable children of the declared tree or of the replaced file that it does not have."""
     unchecked: list[str] = []
     """The children that could not tell whether their data is missing."""
+    missing_data: list[str] = []
+    other_data: list[str] = []
+    """The children that had another data folder when the replaced file was made."""
 
 
 def back_up(
@@ -98,15 +103,22 @@ def back_up(
         with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
             archive.comment = standing_warnings(call, children)
             summary = _fill(archive, call, children, failures=next(attempts))
-        expected = contents_of(path).children.union(declared)
+            ids = data_ids(call, children)
+            for child, id in ids.items():
+                archive.getinfo(f"{child}.jsonl").comment = id
+
+        earlier = contents_of(path)
+        other_data = earlier.with_other_data(ids)
         return Saved(
             summary.time,
             summary.children,
             summary.pause,
             lacks_data=_lacks_data(archive),
-            lacks_children=sorted(expected.difference(children)),
-            unchecked=unchecked_children(archive.comment),
-            kept=keep_earlier(path, archive.comment, children),
+            lacks_children=sorted({*declared, *earlier.children} - {*children}),
+            unchecked=children_with(UNCHECKED, archive.comment),
+            missing_data=children_with(MISSING_DATA, archive.comment),
+            other_data=other_data,
+            kept=keep_earlier(path, archive.comment, children, has_other_data=bool(other_data)),
         )
 
     def read_back(written: BinaryIO) -> None:

@@ -1,8 +1,9 @@
 """Keeps the file that a backup replaces, if that file may hold more than the new one.
 
-It may if it has a child that the new one lacks, or if it is from before one of the new one's
-warnings. A backup lists the warnings of its time in the comment of its archive. The name of a kept
-file could not tell: the same volume may go missing again months later.
+It may if it has a child that the new one lacks, if it was made from another data folder of a child,
+or if it is from before one of the new one's warnings. A backup lists the warnings of its time in
+the comment of its archive. The name of a kept file could not tell: the same volume may go missing
+again months later. The comment of each child's export identifies that child's data.
 """
 
 from __future__ import annotations
@@ -11,14 +12,14 @@ import filecmp
 import os
 import shutil
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from zipfile import BadZipFile, ZipFile
 
 from otp.core.errors import Undecodable
-from otp.core.system.files import replacing, sync_file
+from otp.core.system.files import replacing, sync_file, sync_name
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.missing.messages import GetDataStatus
@@ -31,11 +32,16 @@ _ZIP_START = b"PK"
 
 
 class Contents(NamedTuple):
-    """The children of an existing backup, and the lines of its comment."""
+    """The children of a backup with the ids of their data, and the lines of its comment."""
 
-    children: set[str]
-    warnings: set[bytes]
+    children: Mapping[str, bytes] = {}
+    warnings: Set[bytes] = frozenset()
     is_readable: bool = True
+
+    def with_other_data(self, ids: Mapping[str, bytes]) -> list[str]:
+        """Returns the children whose data is known to differ from that with these ids."""
+        known = {child: id for child, id in self.children.items() if id and ids.get(child)}
+        return [child for child, id in known.items() if id != ids[child]]
 
 
 def standing_warnings(call: Call, children: Sequence[str]) -> bytes:
@@ -52,10 +58,25 @@ def standing_warnings(call: Call, children: Sequence[str]) -> bytes:
     return "".join(missing + unchecked).encode()
 
 
-def unchecked_children(warnings: bytes) -> list[str]:
-    """Returns the children that a comment lists as unchecked."""
-    lines = (line.partition(" ") for line in warnings.decode().splitlines())
-    return [child for kind, _, child in lines if kind == UNCHECKED]
+def data_ids(call: Call, children: Sequence[str]) -> dict[str, bytes]:
+    """Returns what tells the data of each child from other data. Raises OtpError.
+
+    A node that has lost its state folder, as in a new container, cannot warn of an empty volume.
+    These ids still show it. Data with a warning gets none, or each new empty folder would count.
+    """
+    ids = {}
+    for child in children:
+        with suppress(Undecodable):
+            status = call(f"{child}/{FRONT}", GetDataStatus())
+            if not status.earlier:
+                ids[child] = status.id.encode()
+    return ids
+
+
+def children_with(kind: str, warnings: bytes) -> list[str]:
+    """Returns the children for which a comment has this kind of warning."""
+    lines = map(str.split, warnings.decode().splitlines())
+    return [words[-1] for words in lines if words[0] == kind]
 
 
 def contents_of(path: str | Path) -> Contents:
@@ -63,33 +84,36 @@ def contents_of(path: str | Path) -> Contents:
     try:
         with open(path, "rb") as file:
             if file.read(len(_ZIP_START)) != _ZIP_START:  # such as the empty file of `mktemp`
-                return Contents(set(), set())
+                return Contents()
             with ZipFile(file) as archive:
-                exports = [name for name in archive.namelist() if name.endswith(".jsonl")]
-                children = {name.removesuffix(".jsonl") for name in exports}
+                exports = [one for one in archive.infolist() if one.filename.endswith(".jsonl")]
+                children = {one.filename.removesuffix(".jsonl"): one.comment for one in exports}
                 return Contents(children, {*archive.comment.splitlines()})
     except FileNotFoundError:
-        return Contents(set(), set())
+        return Contents()
     except (BadZipFile, OSError, ValueError, NotImplementedError):
-        return Contents(set(), set(), is_readable=False)
+        return Contents(is_readable=False)
 
 
-def keep_earlier(path: str, warnings: bytes, children: Collection[str] = ()) -> str | None:
+def keep_earlier(
+    path: str, warnings: bytes, children: Collection[str] = (), *, has_other_data: bool = False
+) -> str | None:
     """Gives the file a second name if it may hold more, and returns that name. Raises OSError.
 
     `warnings` and `children` are those of the new backup.
     """
     file = Path(os.path.realpath(path))
     earlier = contents_of(file)
-    has_other_children = not earlier.children.issubset(children)
-    predates_a_warning = not earlier.warnings.issuperset(warnings.splitlines())
-    may_hold_more = has_other_children or predates_a_warning or not earlier.is_readable
-    if not (may_hold_more and file.exists()):
+    has_other_children = any(child not in children for child in earlier.children)
+    predates_a_warning = any(line not in earlier.warnings for line in warnings.splitlines())
+    may_hold_more = has_other_children or has_other_data or predates_a_warning
+    if not file.exists() or (earlier.is_readable and not may_hold_more):
         return None
 
     kept = _name_to_keep(file)
     if not os.access(file, os.R_OK):  # another user's file can be neither linked nor copied
         file.rename(kept)
+        sync_name(kept)
         return str(kept)
     if not kept.exists():
         try:

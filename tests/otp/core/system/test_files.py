@@ -39,7 +39,7 @@ EXCEPTIONS = {
     "otp/copies/store_readers.py": (1, "temporary"),
     "otp/core/system/linux.py": (1, "/proc"),
     "otp/durable/backup/archive.py": (1, "a member of a zip file"),
-    "otp/durable/backup/earlier.py": (1, "a second name, which it syncs"),
+    "otp/durable/backup/earlier.py": (2, "a second name, which it syncs"),
     "otp/durable/checks/gate.py": (1, "temporary"),
     "otp/releases/current_link.py": (1, "a symbolic link, which it syncs"),
     "otp/supervisor/sockets.py": (1, "a socket"),

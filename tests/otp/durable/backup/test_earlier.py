@@ -112,6 +112,24 @@ def test_a_backup_that_cannot_check_for_missing_data_says_so(otp_start, tmp_path
     assert (second["unchecked"], second["kept"]) == (["accounts"], None)
 
 
+@pytest.mark.long
+def test_an_empty_folder_keeps_the_earlier_file_although_the_node_cannot_warn(otp_start, tmp_path):
+    file = tmp_path / "all.zip"
+    with otp_start(bank(tmp_path / "volume", Account)) as node:
+        back_up(node, file)
+    with otp_start(bank(tmp_path / "volume", Account)) as node:
+        assert back_up(node, file)[1] == ""
+    good = file.read_bytes()
+
+    node = otp_start(bank(tmp_path / "not mounted", Account))
+    first, warnings = back_up(node, file)
+
+    assert (first["other_data"], first["lacks_data"]) == (["accounts"], False)
+    assert "another data folder" in warnings
+    assert Path(first["kept"]).read_bytes() == good
+    assert back_up(node, file)[1] == ""
+
+
 def test_missing_data_comes_first_since_a_restore_reads_only_the_beginning():
     statuses = {
         "new/front": DataStatus(),
