@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from otp.core.errors import Problem
 from otp.core.system.disks import is_on_disk
-from otp.supervisor.state_file import TEST_STATE_VARIABLE, state_folder
+from otp.supervisor.state_file import TEST_STATE_VARIABLE, state_folder, variable_of_state
 
 
 def unreliable_folders(environ: Mapping[str, str], lasting_logs: str | None) -> Iterator[Problem]:
@@ -21,15 +21,15 @@ def unreliable_folders(environ: Mapping[str, str], lasting_logs: str | None) -> 
     if environ.get(TEST_STATE_VARIABLE):  # the files of a test need not last
         return
 
+    folder = state_folder(environ)
     if lasting_logs and not is_on_disk(lasting_logs):
-        yield Problem(
-            f"{lasting_logs} is in memory, so a reboot deletes the logs; "
-            "set `logs.dir` under `node:` to a folder on a disk",
-            path="node.logs",
-        )
+        text = f"{lasting_logs} is in memory, so a reboot deletes the logs"
+        way_out = "set `logs.dir` under `node:` to a folder on a disk"
+        if not is_on_disk(folder):
+            way_out += f", or {variable_of_state(environ)} to keep the node's saved state too"
+        yield Problem(f"{text}; {way_out}", path="node.logs")
 
     states = environ.get("XDG_STATE_HOME", "")
-    folder = state_folder(environ)
     is_in_effect = bool(states) and folder == os.path.join(states, "otp")
     if is_in_effect and not os.path.isabs(states):
         yield Problem(

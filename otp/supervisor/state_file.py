@@ -52,14 +52,18 @@ def state_folder(environ: Mapping[str, str]) -> str:
     return environ.get("OTP_RUNS_DIR") or of_systemd or os.path.join(states, "otp")
 
 
+def variable_of_state(environ: Mapping[str, str]) -> str:
+    """Returns the name of the variable that decides where the state folder is."""
+    return next(filter(environ.get, ("OTP_RUNS_DIR", "STATE_DIRECTORY")), "XDG_STATE_HOME")
+
+
 def remedy_for(error: OSError) -> str:
     """Says what to do about a state file that could not be written."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return "free some space on that disk, and try again"
     if isinstance(error, TimeoutError) or error.errno == errno.EIO:
         return "check the disk, and try again"
-    in_effect = filter(os.environ.get, ("OTP_RUNS_DIR", "STATE_DIRECTORY"))
-    variable = next(in_effect, "XDG_STATE_HOME")
+    variable = variable_of_state(os.environ)
     return f"make that folder writable, or restart the node with another {variable}"
 
 
