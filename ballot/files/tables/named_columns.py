@@ -17,6 +17,7 @@ from ballot.files.tables.rank_columns import (
     in_rank_order,
     is_further_rank,
     note_guessed_ranks,
+    note_other_order,
     note_possible_ranks,
     stated_ranks,
 )
@@ -412,6 +413,7 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
         return []
 
     columns = in_rank_order(body, [*groups[0], *_skipped_ranks(body, groups[0])])
+    note_other_order(body, columns)
     note_guessed_ranks(body, columns)
     note_possible_ranks(body, columns, beside)
     return columns

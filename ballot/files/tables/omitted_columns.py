@@ -23,6 +23,8 @@ from ballot.i18n.numbers import listing
 
 _COUNT_AND_VOTE = re.compile(r"\d+ ?(?::(?!\d\d)|[x\u00d7*]) ?(\S*)")
 """Matches the first cell of `13: 5,4,1` or `13x5,4,1`, but not a time such as 13:05."""
+_TIME = re.compile(r"\d\d?:[1-5][1-9]|\d\d?:[2-5]0")
+"""Matches a time whose minutes are too high for a score."""
 
 
 class Omitted(NamedTuple):
@@ -82,6 +84,9 @@ def about_counts_in_cells(reading: Reading, told: ReadOptions) -> tuple[Doubt, s
     is_left_out = reading.shape == "grid" and min(reading.columns) == 1 and reading.count != 0
     is_ignored = any(0 in columns_named(reading.headings, name) for name in told.ignore)
     if not is_left_out or is_ignored or told.columns:
+        return None
+
+    if any(_TIME.fullmatch(row[0]) for _, row in reading.rows()):  # so 9:5 is a time as well
         return None
 
     for line, row in reading.rows():

@@ -104,6 +104,22 @@ def note_guessed_ranks(body: Body, columns: Sequence[int]) -> None:
         )
 
 
+def note_other_order(body: Body, columns: Sequence[int]) -> None:
+    """Adds a note, if it matters, about "Chair 2,Chair 1": the numbers may be ranks or points."""
+    numbers = {j: numbered(body.headings[j])[0] for j in columns}
+    by_number = sorted(columns, key=numbers.__getitem__)
+    is_series = [numbers[j] for j in by_number] == [(n + 1,) for n in range(len(columns))]
+    if not is_series or by_number == [*columns]:
+        return
+
+    def in_order(text: str, order: Sequence[int]) -> Answer:
+        return answer(text, "shape=ranking", f"columns={','.join(f'{j + 1}' for j in order)}")
+
+    answers = (in_order("from left to right", columns), in_order("by their numbers", by_number))
+    question = "In which order are the columns ranked?"
+    body.doubts.append(Doubt(question, answers, is_implied=True, has_default=True))
+
+
 def note_possible_ranks(body: Body, columns: Sequence[int], ignored: Iterable[int]) -> None:
     """Adds a note, in case it matters, about ignored columns that might continue the ranking."""
     more = [j for j in ignored if j > max(columns) and not _repeats_choices(body, j, columns)]

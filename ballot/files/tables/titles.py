@@ -17,7 +17,7 @@ from ballot.files.tables.comments import HEADING_WORDS
 from ballot.files.tables.headings import meaning_of, numbered, words_of
 from ballot.files.tables.named_columns import ANSWERS_MIN
 from ballot.files.tables.questions import Doubt, ReadOptions, answer
-from ballot.files.tables.roles import FEW, HEAD_ROWS_MAX, Reading, SourceTable, is_no_name, mostly
+from ballot.files.tables.roles import HEAD_ROWS_MAX, Reading, SourceTable, is_no_name, mostly
 
 _BETWEEN_CELLS = re.compile(r"[,;|]\S|\t")
 """In a sentence, a space follows each comma."""
@@ -45,18 +45,24 @@ def without_titles(sheets: list[Sheet], told: ReadOptions) -> list[Sheet]:
 
 
 def about_second_line(table: SourceTable, lists: Reading) -> Doubt | None:
-    """Returns a doubt if the first of several lists has only names that no other one has."""
+    """Returns a doubt if the first of several lists may be headings, or name the candidates."""
     first, *below = table.rows[1:]
-    later = {key(cell) for row in below for cell in row}
-    if not lists.heading or not all(first) or not later.isdisjoint(map(key, first)):
+    if not lists.heading or not all(first):
         return None
+    later = {key(cell) for row in below for cell in row if cell}
+    has_own_words = later.isdisjoint(map(key, first))
+    has_all_names = later <= {*map(key, first)} and not mostly(map(all, below))
+    if not has_own_words and (not has_all_names or _is_heading(table.rows[0][0])):
+        return None
+
     line = table.lines[1]
     answers = (
         answer("a ballot", f"heading={lists.heading}"),
         answer("the headings", f"heading={line}"),
     )
     question = f"Is line {line} a ballot, or does it contain the headings?"
-    return Doubt(question, answers, has_default=True)
+    # A full ranking is an ordinary ballot too, so it gets only a note.
+    return Doubt(question, answers, is_implied=has_all_names, has_default=True)
 
 
 def _titles(sheet: Sheet, told: ReadOptions) -> dict[int, str]:
@@ -86,9 +92,9 @@ def _titles(sheet: Sheet, told: ReadOptions) -> dict[int, str]:
         elif _has_ids_or_totals(below, is_spaced=is_spaced):
             # A line with several cells can serve as the headings: "Votes,," or any above totals.
             is_needed = len(row) > 1 and (_is_heading(text) or not _repeats_names(below))
-            is_title = not (has_commas or is_needed)
+            is_title = not (has_commas or is_needed or _are_totals(below))
         else:
-            is_title = bool(row[-1]) and not _is_heading(text) and _lists_candidates(below)
+            is_title = False
         if is_title:
             titles = dict(possible)
     return titles
@@ -188,10 +194,7 @@ def _repeats_names(rows: Rows) -> bool:
     return len({*names}) < len(names)
 
 
-def _lists_candidates(rows: Rows) -> bool:
-    """Returns whether the first row has all names, above rows that empty cells fill up to it."""
-    first, *below = rows
-    if not all(first) or all(map(all, below)) or any(len(row) < len(first) for row in below):
-        return False
-    cells = [cell for row in below for cell in row if _is_name(cell)]
-    return sum(cell not in first for cell in cells) < FEW * len(cells)
+def _are_totals(rows: Rows) -> bool:
+    """Returns whether there are enough lines such as `Ann,5` to be counted under any heading."""
+    has_one_number = all(sum(cell.isdecimal() for cell in row) == 1 for row in rows)
+    return has_one_number and len(rows) >= ANSWERS_MIN and not _repeats_names(rows)

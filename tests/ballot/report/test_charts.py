@@ -73,7 +73,6 @@ def best_losers(result: Result) -> set[str]:
     return set()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("method", ELECTING)
 @settings(max_examples=25)
 @given(**SIZES)

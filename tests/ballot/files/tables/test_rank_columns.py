@@ -112,3 +112,14 @@ def test_a_name_can_have_several_parts(tmp_path, cell, options):
     data = read(tmp_path, ["Rank 1,Rank 2", f'"{cell}",Jon Li', *PAIRS], *options)
     assert cell in names(data)
     assert any("Ida Ek|Kim Wu" in note for note in data.notes) == ("&" in cell)
+
+
+@pytest.mark.parametrize(
+    ("headings", "has_note"), [("Chair - 2,Chair - 1", True), ("Chair - 1,Chair - 2", False)]
+)
+def test_numbered_columns_out_of_order_get_a_note(tmp_path, headings, has_note):
+    lines = [headings, *["Jon,Ida"] * 5, *["Kim,Jon"] * 2, "Jon,Kim"]
+
+    notes = read(tmp_path, lines).notes
+
+    assert any("columns=2,1" in note for note in notes) == has_note

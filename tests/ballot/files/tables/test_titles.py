@@ -93,7 +93,6 @@ def test_titles_change_no_sample_table(load, folder):
         "Chair 1,Chair 2/Ann,Ben/Ben/Ann",
         "President,Treasurer/Ann,Cy/Ben,Di/Ann,Di/Ann,Cy",
         ",Ann,Ben/1,Ann,Ben/2,Ben,Ann/3,Ann,Ben",
-        "Ann,Ben/Ann,Ben/Ben,/Ben,Ann",
         "Your vote/Ann/Ben/Ann",
         "Ann,5/Ben,3",
         "Ann;5/Ben;3/Total;8",
@@ -111,6 +110,9 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Spring election/Ann,Ben/Ben,Ann/Ann/Ann,Ben", "irv", "Ann", 4),
         ("Spring election/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben/Ann,Ben/Ann,Ben", "irv", "Ann", 6),
         ("Spring election,/Ann,5/Ben,3", "plurality", "Ann", 8),
+        ("Club election/Ann,4/Ben,14/Cy,23/Dee,12", "plurality", "Cy", 53),
+        ("Club election/Ann;4/Ben;14/Cy;23/Dee;12/Total;53", "plurality", "Cy", 53),
+        ("Club election/Ann,Cy,Ben/Ann,Ben,Cy/Ben,,/Ann,Cy,/Ann,Ben,/Ann,,", "irv", "Ann", 6),
         ("Cup/Team 1,Team 2/Team 3,Team 4/Team 4,Team 3/Team 3,Team 4/Team 3", "irv", "Team 3", 5),
         ("Chair/Ward, Ann/Bird, Ben/Bird, Ben", "plurality", "Bird, Ben", 3),
         ("Date/Sunday, 9/Monday, 10/Monday, 10", "plurality", "Monday, 10", 3),
@@ -152,3 +154,9 @@ def test_a_title_keeps_its_number_as_a_column_of_a_turned_table(load):
     text = "Board\nCandidate,Pia,Quin,Ron\nAnn,1,1,2\nBen,2,2,1\n"
 
     assert counted(load(text, "irv", "shape=turned", "columns=3,4")).winners == ("Ann",)
+
+
+def test_a_line_of_candidates_below_a_title_gets_a_note_if_it_decides(load):
+    lines = ["Spring election", "Ann,Ben,Cleo", "Ann", "Ann", "Ben,Ann", "Ben", "Ben", "Cleo,Ann"]
+    data = load("\n".join(lines))
+    assert any("heading=2" in note for note in data.notes)
