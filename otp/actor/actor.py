@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, ClassVar, NoReturn, cast
 
 from otp.actor.host import ActorServer
+from otp.core.handler_warnings import warn_of_missing_handler
 from otp.core.messages import Reason
-from otp.worker.gen_server import warn_of_missing_handler
 from otp.worker.methods import Hints, Method, functions_of, hints_of, is_async, methods_of
 
 

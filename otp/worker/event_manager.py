@@ -13,6 +13,7 @@ from pyee.base import EventEmitter
 
 from otp.core import codec, pickling
 from otp.core.frames import MSGPACK
+from otp.core.handler_warnings import watch_for_dicts
 from otp.core.importer import find
 from otp.core.messages import Message, Reason, Request, stop_reason
 from otp.worker.gen_server import From, GenServer, NoReply
@@ -91,7 +92,9 @@ class _Subscription:
 
     def __init__(self, id: str, handler: EventHandler, accepts: Any, added_by: str) -> None:
         self.id, self.handler, self.added_by = id, handler, added_by
-        self.decode = codec.decoder_for("handle_event", accepts)
+        self.decode = codec.Decoder(accepts)
+        if accepts is Any:
+            watch_for_dicts(self.decode, "handle_event")
         self.kinds = [_EVERY] if accepts is Any else [_kind(t) for t in codec.classes_in(accepts)]
         self.deliver: Callable[[Any], None]
 
