@@ -1,6 +1,6 @@
 """Shared by all commands: arguments, output, exit codes, requests to a node.
 
-Problems go to stderr, one line each.
+Problems go to stderr, one line each. Only a terminal gets them wrapped.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 import msgspec
 
@@ -61,8 +61,18 @@ class UsageError(Exception):
 def complain(code: int, *problems: str) -> int:
     """Prints problems to stderr, one line each, and returns the exit code."""
     for problem in problems:
-        print(view.one_line(problem, None), file=sys.stderr)
+        print(*prose(view.one_line(problem, None), stream=sys.stderr), sep="\n", file=sys.stderr)
     return code
+
+
+def prose(*lines: str, stream: TextIO | None = None, hanging: int = 2) -> list[str]:
+    """Wraps our own sentences if the stream, by default stdout, is a terminal."""
+    stream = stream or sys.stdout
+    if not stream.isatty():
+        return [*lines]
+    from otp.core.terminal import columns_of, wrap
+
+    return [part for line in lines for part in wrap(line, columns_of(stream), hanging)]
 
 
 def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
@@ -115,16 +125,16 @@ def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None
     print_json(value)
 
 
-def paint() -> view.Paint:
-    """Colours for stdout, if it is a terminal and the user has not turned them off."""
+def paint(stream: TextIO | None = None) -> view.Paint:
+    """Colours for a stream, by default stdout, if it is a terminal and the user wants them."""
     wanted = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-    return view.coloured if wanted and sys.stdout.isatty() else view.plain
+    return view.coloured if wanted and (stream or sys.stdout).isatty() else view.plain
 
 
-def tree_lines() -> Sequence[str]:
-    """The characters that draw a tree: ASCII if stdout cannot encode others."""
+def tree_lines(stream: TextIO | None = None) -> Sequence[str]:
+    """The characters that draw a tree: ASCII if the stream, or stdout, cannot encode others."""
     try:
-        "".join(view.UNICODE_LINES).encode(sys.stdout.encoding or "ascii")
+        "".join(view.UNICODE_LINES).encode((stream or sys.stdout).encoding or "ascii")
     except (UnicodeEncodeError, LookupError):
         return view.ASCII_LINES
     return view.UNICODE_LINES
@@ -265,7 +275,8 @@ class Parser(argparse.ArgumentParser):
             if "argument COMMAND" in message and wrong[1] in SUPERVISORCTL:
                 guess = f"; use `otp {SUPERVISORCTL[wrong[1]]}`"
             message = f"{message[: wrong.end(1) + 1]}{guess}" if guess else message
-        print(f"{self.prog}: {message} (see `{self.prog} --help`)", file=sys.stderr)
+        text = f"{self.prog}: {message} (see `{self.prog} --help`)"
+        print(*prose(text, stream=sys.stderr), sep="\n", file=sys.stderr)
         sys.exit(USAGE)
 
 

@@ -1,0 +1,45 @@
+"""Wraps text for a terminal. Commands import this only if they write to one."""
+
+from __future__ import annotations
+
+import os
+import re
+import unicodedata
+from typing import TextIO
+
+_WORD = re.compile(r"( *)((?:`[^`]*`|\S)+)")
+"""Matches a word with the spaces before it. A command between backticks counts as one word."""
+
+
+def columns_of(stream: TextIO) -> int:
+    """Returns the width of the terminal behind a stream, or 0 if it is unknown."""
+    try:
+        return os.get_terminal_size(stream.fileno()).columns
+    except (OSError, ValueError):
+        return 0
+
+
+def width_of(text: str) -> int:
+    """Returns how many columns a text without control characters takes."""
+    if text.isascii():
+        return len(text)
+    visible = [char for char in text if not unicodedata.combining(char)]
+    return len(visible) + sum(unicodedata.east_asian_width(char) in "WF" for char in visible)
+
+
+def wrap(text: str, columns: int, hanging: int = 2) -> list[str]:
+    """Breaks one line between words, and indents the further lines by `hanging` spaces.
+
+    A path or a command stays whole, even if it is too long, so that it can be copied. `textwrap`
+    would break commands at their spaces.
+    """
+    if not columns or width_of(text) <= columns:
+        return [text]
+    lines = [""]
+    for spaces, word in _WORD.findall(text):
+        has_words = len(lines[-1]) > hanging  # a label such as "note: " keeps its first word
+        if has_words and width_of(lines[-1] + spaces + word) > columns:
+            lines.append(" " * hanging + word)
+        else:
+            lines[-1] += spaces + word
+    return lines
