@@ -6,6 +6,7 @@ They are `otp status`, `otp tree`, `otp ps`, `otp stack`, `otp kill` and `otp si
 from __future__ import annotations
 
 import argparse
+import sys
 import time
 from collections.abc import Iterator
 
@@ -24,6 +25,7 @@ from otp.cli.command import (
     node_arguments,
     paint,
     print_answer,
+    prose,
     run_dir,
     signal_number,
     tree_lines,
@@ -42,13 +44,27 @@ from otp.telemetry.health import NodeWarning
 
 def _tree(arguments: argparse.Namespace) -> None:
     rows: list[ProcessInfo] = ask(arguments, NodeInfo())
-    lines = view.tree(rows, time.time(), paint(), tree_lines())
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        lines = tables.tree(rows, time.time())
+    else:
+        lines = view.tree(rows, time.time(), lines=tree_lines())
     print_answer(arguments, view.nested(view.as_tree(rows)), *lines)
 
 
 def _ps(arguments: argparse.Namespace) -> None:
     rows, _ = selected_rows(arguments.paths, ask(arguments, NodeInfo()))
-    print_answer(arguments, rows, *view.table(rows, time.time(), paint()))
+    print_answer(arguments, rows, *ps_lines(rows))
+
+
+def ps_lines(rows: list[ProcessInfo]) -> list[str]:
+    """Returns the table of `otp ps` for stdout."""
+    if not sys.stdout.isatty():
+        return view.table(rows, time.time())
+    from otp.cli import tables
+
+    return tables.ps(rows, time.time())
 
 
 # ---------------------------------------------------------------- otp status
@@ -105,6 +121,19 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
         name, verdict, *rest = map(str.ljust, row, widths)
         verdict = colour(verdict, VERDICT_STYLES[node.verdict])
         lines.append("  ".join((name, verdict, *rest)).rstrip())
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        if tables.is_too_wide(lines):
+            narrow = [headings]
+            for (name, verdict, release, holds), node in zip(
+                rows, found.nodes.values(), strict=True
+            ):
+                first, *others = holds.split(", ")  # no path is cut, so each gets a line
+                narrow.append((name, colour(verdict, VERDICT_STYLES[node.verdict]), release, first))
+                narrow += [("", "", "", path) for path in others]
+            lines = tables.narrow(narrow, tables.Layout(optional=["RELEASE"]), "status")
+
     findings = [*found.problems, *(f"warning: {text}" for text in found.warnings)]
     findings += [f"note: {text}" for text in found.notes]
     if found.is_all_well:
@@ -113,7 +142,7 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
     del answer["has_doubts"]
     if not found.notes:
         del answer["notes"]
-    print_answer(arguments, answer, *lines, "", *findings)
+    print_answer(arguments, answer, *lines, "", *prose(*findings))
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 
 

@@ -9,6 +9,7 @@ from typing import TextIO
 
 _WORD = re.compile(r"( *)((?:`[^`]*`|\S)+)")
 """Matches a word with the spaces before it. A command between backticks counts as one word."""
+_COLOUR = re.compile(r"\033\[[0-9;]*m")
 
 
 def columns_of(stream: TextIO) -> int:
@@ -20,11 +21,23 @@ def columns_of(stream: TextIO) -> int:
 
 
 def width_of(text: str) -> int:
-    """Returns how many columns a text without control characters takes."""
+    """Returns how many columns a text takes. Its only control characters may be colours."""
+    text = _COLOUR.sub("", text)
     if text.isascii():
         return len(text)
     visible = [char for char in text if not unicodedata.combining(char)]
     return len(visible) + sum(unicodedata.east_asian_width(char) in "WF" for char in visible)
+
+
+def shorten(text: str, columns: int) -> str:
+    """Cuts a text to this width, and marks the cut with dots. It may have one colour."""
+    if width_of(text) <= columns:
+        return text
+    plain = _COLOUR.sub("", text)
+    kept = plain[:columns]
+    while kept and width_of(f"{kept}...") > columns:
+        kept = kept[:-1]
+    return text.replace(plain, f"{kept}...")
 
 
 def wrap(text: str, columns: int, hanging: int = 2) -> list[str]:

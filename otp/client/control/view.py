@@ -72,9 +72,17 @@ def tree(
     lines: Sequence[str] = ASCII_LINES,
 ) -> list[str]:
     """The lines of `otp tree`; `now` is seconds since the epoch."""
+    return ["  ".join(cells.values()).rstrip() for cells in tree_cells(rows, now, paint, lines)]
+
+
+def tree_cells(
+    rows: Sequence[ProcessInfo], now: float, paint: Paint, lines: Sequence[str], names_max: int = 0
+) -> list[dict[str, str]]:
+    """The parts of each line of `otp tree`. Names are padded to at most `names_max`, if given."""
     drawn = list(with_stems(as_tree(rows), lines))
     width = max(len(stem) + len(branch.label) for stem, branch in drawn)
-    return [_tree_line(stem, branch, width, now, paint).rstrip() for stem, branch in drawn]
+    width = min(width, names_max or width)
+    return [_tree_line(stem, branch, width, now, paint) for stem, branch in drawn]
 
 
 def with_stems(
@@ -90,20 +98,23 @@ def with_stems(
         )
 
 
-def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) -> str:
+def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) -> dict[str, str]:
     row = branch.row
     name = paint(branch.label, "bold") + " " * (width - len(stem) - len(branch.label))
     state, style = state_text(row, now), state_of(row).style
     if row.type in ("supervisor", "node", "zygote") and state_name(row) != "standby":
         state, style = row.type, ""
-    facts = [paint(state, style) if style else state]
-    facts += [f"pid {row.pid}"] if row.pid else []
-    facts += [f"up {uptime(row, now)}"] if row.started else []
-    facts += [paint(f"restarts {row.restarts}", "busy")] if row.restarts else []
-    facts += [paint(f"last exit: {one_line(row.last_exit)}", "faint")] if row.last_exit else []
-    facts += [second_text(row)] if row.second_pid else []
-    facts += [key_text(row)] if row.key is not None else []
-    return f"{paint(stem, 'faint')}{name}  {'  '.join(facts)}"
+    cells = {
+        "name": paint(stem, "faint") + name,
+        "state": paint(state, style) if style else state,
+        "pid": f"pid {row.pid}" if row.pid else "",
+        "up": f"up {uptime(row, now)}" if row.started else "",
+        "restarts": paint(f"restarts {row.restarts}", "busy") if row.restarts else "",
+        "last exit": row.last_exit and paint(f"last exit: {one_line(row.last_exit)}", "faint"),
+        "second pid": second_text(row),
+        "key": key_text(row),
+    }
+    return {kind: text for kind, text in cells.items() if text}
 
 
 def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list[str]:
