@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from otp.core.reactor import Reactor
 from otp.core.reports import Report, RunSkipped
 from otp.core.requests import Condition, Conditions, UnfinishedLine
 from otp.core.system.kill_switch import Guard
+from otp.core.tree import WireChild
 from otp.jobs.history import JobHistory
 from otp.node.mailroom import MailroomManager
 from otp.node.requests import RequestHandler
@@ -175,8 +176,23 @@ class Parts:
         for part in filter(None, parts):
             with contained():  # the warning about its failure must still get through
                 found += part.conditions()
+        with contained():
+            found += self._facts_for_notes()
         own = self._node.conditions()
         return replace(own, found=(*own.found, *found))
+
+    def _facts_for_notes(self) -> Iterator[Condition]:
+        """Yields what `otp.client.control.notes` cannot see in the rows of `otp ps`."""
+        for root in self.supervisors.roots:
+            for supervisor in root.with_descendants():
+                for spec in supervisor.spec.children:
+                    # A stopped `temporary` child has no row, and a stopped job shows no schedule.
+                    is_scheduled = isinstance(spec, WireChild) and spec.schedule
+                    is_hidden = is_scheduled or (spec.restart == "temporary" and spec.autostart)
+                    if is_hidden and not supervisor.child(spec.id).is_enabled:
+                        yield Condition("paused", "", supervisor.path_of(spec.id))
+        if any(process.spec.env_file for process in self.spawner.processes.values()):
+            yield Condition("has_env_file", "")
 
     def _cluster_view(self) -> ClusterView | None:
         return None if self.cluster is None else self.cluster.view()

@@ -3,28 +3,34 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from otp.client.control.cluster import cluster_of
 from otp.client.control.failed_wakes import wake_conditions
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.node_code import is_ours
+from otp.client.control.notes import env_conditions, stopped_conditions, version_conditions
 from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_MAX, releases_of
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.tree_file import tree_conditions
 from otp.client.control.updates import including, list_updates
 from otp.client.control_connection import ControlConnection
+from otp.core import marker
 from otp.core.errors import OtpError, Undecodable
 from otp.core.jobs import JobsView
 from otp.core.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
     Certificates,
+    Condition,
     Conditions,
+    Declared,
     GetCallStats,
     GetCertificates,
     GetConditions,
+    GetDeclared,
     GetJobs,
     Metric,
     NodeInfo,
@@ -114,9 +120,12 @@ def status(
     failed_jobs = [row for row in rows if has_failed_run(row) or row.path in history.failures]
     all_updates = list_updates(control, ANSWER_SECONDS_MAX)
     is_updating = not all(info.has_ended for info in all_updates)
-    of_file = tree_conditions(control, started=everything[0].started, is_updating=is_updating)
+    of_files = _file_conditions(
+        control, everything, conditions.found, is_updating=is_updating, is_whole=not named
+    )
     of_relays = wake_conditions(control, everything, conditions.found)
-    all_found = (*conditions.found, *of_file, *of_relays)
+    of_stops = () if named else stopped_conditions(everything, conditions.found)
+    all_found = (*conditions.found, *of_files, *of_relays, *of_stops)
     conditions = msgspec.structs.replace(conditions, found=all_found)
     infos = including(all_updates, [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
@@ -154,6 +163,38 @@ def status(
         notes=notes + [f"{one.path}: {one.text}" for one in (*doubts, *remarks)],
         has_doubts=bool(notes or doubts),
     )
+
+
+def _file_conditions(
+    control: ControlConnection,
+    rows: Sequence[ProcessInfo],
+    found: Sequence[Condition],
+    *,
+    is_updating: bool,
+    is_whole: bool,
+) -> Iterator[Condition]:
+    """Compares the node with its tree file. If no child is named, also with env files and otp."""
+    mark = marker.read(control.run_dir) if control.run_dir else None
+    file = mark.file if mark else ""
+    has_env_file = is_whole and any(one.kind == "has_env_file" for one in found)
+    # Workers from Python may have large arguments. For them, `undeployed_code` shows an upgrade.
+    has_workers = any(row.type == "worker" and not is_below(row.path, "otp") for row in rows)
+    if (has_workers and not (file or has_env_file)) or not is_ours(control):
+        return
+    try:
+        declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:  # the node is too old to have an origin
+        return
+
+    if file:
+        started = rows[0].started
+        yield from tree_conditions(
+            control, declared, file, started=started, is_updating=is_updating
+        )
+    if is_whole:
+        yield from version_conditions(declared)
+    if is_whole and not is_updating:
+        yield from env_conditions(declared, rows, can_reload=bool(file))
 
 
 def conditions_of(control: ControlConnection) -> Conditions:

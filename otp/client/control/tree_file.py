@@ -9,15 +9,14 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.node_code import is_ours, node_environ
+from otp.client.control.node_code import node_environ
 from otp.client.control.production import marked_like, production_notes
 from otp.client.control_connection import ControlConnection
 from otp.client.origin import OTP_VERSION, Origin
-from otp.core import importer, marker
-from otp.core.errors import OtpError, SpecError, Undecodable
+from otp.core import importer
+from otp.core.errors import OtpError, SpecError
 from otp.core.release import CodeError, is_within, moved
-from otp.core.requests import Condition, Declared, GetDeclared
+from otp.core.requests import Condition, Declared
 from otp.core.system.safe_paths import NO_BLOCK
 from otp.core.text import without_urls
 from otp.core.tree import WireChild
@@ -28,18 +27,11 @@ PEEK_BYTES = 1 << 20
 
 
 def tree_conditions(
-    control: ControlConnection, *, started: float, is_updating: bool
+    control: ControlConnection, declared: Declared, file: str, *, started: float, is_updating: bool
 ) -> Iterator[Condition]:
-    """Yields what is wrong with the file of a node that `started` then. Raises OtpError."""
-    mark = marker.read(control.run_dir) if control.run_dir else None
-    if mark is None or not mark.file:  # a tree from Python, whose arguments may be large
-        return
-    try:
-        declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # the node is too old to have an origin
-        return
+    """Yields what is wrong with the file that a node has read when it `started`."""
     origin = Origin.of(declared.fixed)
-    if origin is None or not (file := _file_of(origin, mark.file)) or not is_ours(control):
+    if origin is None or not (file := _file_of(origin, file)):
         return
     is_upgraded = origin.otp_version != OTP_VERSION
     if not is_upgraded and _is_as_loaded(file, started):
