@@ -32,6 +32,7 @@ from otp.core.paths import is_in_any
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import AlertResult, AlertRound
 from otp.core.system.descriptors import is_readable, wait_for
+from otp.core.states import recycle_advice
 from otp.core.system.linux import become_subreaper, set_process_name
 from otp.core.text import one_line
 from otp.core.tree import AlertConfig
@@ -49,7 +50,7 @@ def problems_of(found: Status) -> dict[str, str]:
         if is_in_any(row.path, failed_servers):  # each new attempt belongs to the same outage
             continue
         why = f" ({one_line(row.last_exit)})" if row.last_exit else ""
-        why += _give_up_above(row.path, found.notes)
+        why += _give_up_above(row.path, found.notes) or recycle_advice(row)
         problems[row.path + DOWN] = f"{row.path}: {view.state_text(row, found.at)}{why}"
     for shard in () if found.has_all_shards else found.durable:
         problems[f"{shard['path']}: shards"] = f"{shard['path']}: {shard['problem']}"

@@ -16,6 +16,8 @@ def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
     notes = []
     for row in rows:
         is_trying_again = row.state in ("starting", "unready") and row.last_exit
+        if row.status == "recycling":
+            continue
         if row.waits:
             siblings = ", ".join(row.waits_for) or "an earlier child"
             notes.append(f"{row.path} is waiting for {siblings} to become ready")

@@ -48,6 +48,7 @@ def level(report: Report) -> int:
     """Returns the log level of a report: INFO for a normal exit, WARNING for a crash."""
     if isinstance(report, ChildExited):
         is_normal = not report.restart and report.reason.kind in ("normal", "shutdown")
+        is_normal |= report.reason.kind == "normal" and bool(report.reason.text)  # `recycle`
         return logging.INFO if is_normal else logging.WARNING
     if isinstance(report, GaveUp) and report.reason == AUTO_SHUTDOWN:
         return logging.INFO

@@ -243,7 +243,7 @@ def singleton_state(path: str, rows: Sequence[ProcessInfo]) -> str:
         return "stopped"
     if not lasting:
         return IDLE
-    if any(state_name(row) in ("running", "scheduled") for row in lasting):
+    if any(state_name(row) in ("running", "recycling", "scheduled") for row in lasting):
         return ACTIVE
     return state_name(lasting[0])
 

@@ -17,6 +17,7 @@ from otp.core.requests import ProcessInfo
 
 Name: TypeAlias = Literal[
     "running",
+    "recycling",
     "starting",
     "unready",
     "waiting",
@@ -36,6 +37,7 @@ LOOP_CRASHES = 2
 """This many crashes in a row are a crash loop."""
 LOOP_SECONDS = 60.0
 """A process that runs for this long ends a series of crashes."""
+RECYCLE_ADVICE = "; if it exits by design, it needs `recycle: true` and runs of at least a second"
 
 
 class State(msgspec.Struct, frozen=True):
@@ -48,6 +50,7 @@ class State(msgspec.Struct, frozen=True):
 
 STATES: Final[dict[Name, State]] = {
     "running": State("running", "good"),
+    "recycling": State("recycling", "good"),  # between two runs of a child with `recycle`
     # It should run, and does not.
     "starting": State("starting", "busy", is_down=True),
     "unready": State("not ready", "busy", is_down=True),
@@ -207,6 +210,13 @@ def is_in_crash_loop(row: ProcessInfo, now: float) -> bool:
     if row.crashes is None:  # an older node only counts restarts
         return row.restarts >= LOOP_CRASHES and exit_kind(row) not in ("", "normal", "shutdown")
     return row.crashes >= LOOP_CRASHES
+
+
+def recycle_advice(row: ProcessInfo) -> str:
+    """Returns the end of the line about a child that is paused for its normal exits, or ""."""
+    # Without any restart, it has exited before it was ready, which `recycle` does not excuse.
+    is_paused = state_name(row) == "restarting" and row.restarts > 0
+    return RECYCLE_ADVICE if is_paused and row.last_exit == "normal" else ""
 
 
 def _is_job(row: ProcessInfo) -> bool:

@@ -82,6 +82,8 @@ def child_problems(place: Place, imports: bool) -> Iterator[LocatedProblem]:
         yield from _schedule(spec, where, is_template)
     if spec.success_within is not None or spec.run_timeout is not None:
         yield from _job_limits(spec, where, is_template)
+    if getattr(spec, "recycle", False) is True:  # a running program may have an older `ChildSpec`
+        yield from _recycle(spec, (*where, "recycle"))
     if spec.pool is not None:
         yield from _pool(spec, where, imports)
     if spec.replicas is not None or spec.pool is not None:
@@ -104,6 +106,17 @@ def _job_limits(spec: ChildSpec, where: Where, is_template: bool) -> Iterator[Lo
     for name in ("success_within", "run_timeout"):
         if getattr(spec, name) is not None:
             yield (*where, name), f"`{name}` {problem}"
+
+
+def _recycle(spec: ChildSpec, where: Where) -> Iterator[LocatedProblem]:
+    if spec.schedule or (isinstance(spec.ready, Ready) and spec.ready.exit):
+        field = "schedule" if spec.schedule else "ready: exit"
+        yield where, f"a job with `{field}` does not restart when it is done: remove `recycle`"
+    elif spec.per_key is not None or spec.durable is not None:
+        field = "durable" if spec.per_key is None else "per_key"
+        yield where, f"a child with `{field}` manages its own processes: remove `recycle`"
+    elif spec.restart != "permanent":
+        yield where, "`recycle` requires `restart: permanent`: remove `restart` or `recycle`"
 
 
 def _schedule(spec: ChildSpec, where: Where, is_template: bool) -> Iterator[LocatedProblem]:

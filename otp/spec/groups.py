@@ -72,6 +72,8 @@ def _outdated_below(
             began = math.inf
         if previous is None or is_job(sibling.spec):
             continue  # a first start takes nothing away, and a job's exit restarts no group
+        if sibling.address not in restarting and getattr(sibling.spec, "recycle", None) is True:
+            continue  # its siblings are meant to outlive its runs
 
         for other_place, processes in enumerate(oldest_first):
             if other_place > place:

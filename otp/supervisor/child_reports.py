@@ -6,8 +6,9 @@ import time
 
 from msgspec.structs import replace
 
-from otp.core.messages import AUTO_SHUTDOWN, NORMAL, Reason
+from otp.core.messages import AUTO_SHUTDOWN, NORMAL, RECYCLED, Reason
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, GaveUp, Report
+from otp.core.states import RECYCLE_ADVICE
 from otp.core.text import one_line
 from otp.supervisor import events as e
 from otp.supervisor.running import RunningSupervisor
@@ -42,14 +43,18 @@ class ChildReports:
         now = time.time()
         event: Report
         is_end = report.kind in ("child_exited", "child_start_failed")
+        reason = report.reason or NORMAL
+        if report.recycled and report.kind == "child_exited":
+            reason = RECYCLED
+            supervisor._crashes.restarts.exited(path, None)
         if is_end and not supervisor._is_second(report.id, report.key):
-            supervisor._last_exit[report.id] = str(report.reason or NORMAL)
+            supervisor._last_exit[report.id] = str(reason)
         if report.kind == "gave_up" or report.restart or supervisor._restarting:
             supervisor._crashes.confirm(path)
         match report.kind:
             case "child_started":
                 restarts = supervisor._restarts.get(report.id, 0)
-                if report.restart:
+                if report.restart and not report.recycled:  # people read this number as crashes
                     restarts += 1
                 supervisor._restarts[report.id] = restarts
                 supervisor._paused.discard(report.id)  # also if it has started with its siblings
@@ -58,13 +63,11 @@ class ChildReports:
                 start = self._started.get(report.pid or "", _NO_PROCESS)
                 event = replace(start, path=path, at=now, restarts=restarts)
             case "child_exited":
-                reason = report.reason or NORMAL
                 os_pid = self._started.pop(report.pid or "", _NO_PROCESS).pid
-                if report.restart and reason == NORMAL:
+                if report.restart and reason.kind == "normal":
                     supervisor._recurring.add(report.id)
                 event = ChildExited(path, now, pid=os_pid, reason=reason, restart=report.restart)
             case "child_start_failed":
-                reason = report.reason or NORMAL
                 event = ChildStartFailed(path, now, reason)
             case "gave_up":
                 why = supervisor._limit_exceeded(report.id)
@@ -72,6 +75,8 @@ class ChildReports:
                 if supervisor.parent is not None:
                     last_exit = one_line(supervisor.child(report.id).last_exit)
                     cause = f"{why}; last exit: {last_exit}; see `otp logs {path}`"
+                    if supervisor.child(report.id).has_finished:
+                        cause += RECYCLE_ADVICE
                     supervisor._crashes.gave_up(supervisor.path, cause, now)
                     # It exits with `shutdown`, after which only a permanent child restarts.
                     # The node retries its own supervisors.

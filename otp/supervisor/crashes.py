@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from otp.core.messages import Reason
+from otp.core.messages import NORMAL, Reason
 from otp.core.paths import is_below
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import Condition
-from otp.core.states import LOOP_SECONDS
+from otp.core.states import LOOP_SECONDS, RECYCLE_ADVICE
 from otp.core.text import one_line
 from otp.core.tree import WireSupervisor, walk
 
@@ -191,6 +191,8 @@ class RestartHistory:
 
             text = f"frequent restarts, about every {max(1.0, interval):.0f} s"
             text += f" (last exit: {one_line(last.reason)}); see `otp logs {path}`"
+            if all(one.reason == str(NORMAL) for one in exits[-needed:]):
+                text += RECYCLE_ADVICE
             yield Condition("frequent_restarts", text, path, since=first.at)
 
 

@@ -15,7 +15,7 @@ from typing import Literal
 import msgspec
 
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_name
+from otp.core.states import LOOP_SECONDS, state_name
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import is_replica_by_hand
 from otp.spec.schedule import next_run
@@ -137,7 +137,14 @@ def _child_row(
     )
     is_stopping = process is not None and (process.stopping or process.is_draining)
     status = state_name(row, is_stopping=is_stopping, by_request=id in supervisor._paused)
+    if status in ("restarting", "starting", "unready") and _has_just_recycled(entry):
+        status = "recycling"
     return msgspec.structs.replace(row, status=status)
+
+
+def _has_just_recycled(entry: ChildEntry) -> bool:
+    """The time limit is for a next start that hangs: that child is down."""
+    return entry.recycled_at is not None and time.monotonic() - entry.recycled_at < LOOP_SECONDS
 
 
 def _state(entry: ChildEntry, process: ChildProcess | None) -> str:

@@ -19,7 +19,7 @@ from otp.spec.relays import relayed_paths
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
 
-IN_TRANSITION = ("starting", "unready", "waiting", "restarting", "stopping")
+IN_TRANSITION = ("starting", "unready", "waiting", "restarting", "recycling", "stopping")
 
 
 def wake_conditions(

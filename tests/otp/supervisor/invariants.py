@@ -12,7 +12,11 @@ from otp.supervisor.strategy import SupervisorMachine
 def assert_invariants(machine: SupervisorMachine) -> None:
     slots = [slot for child in machine._children.by_key.values() for slot in child.both]
     for slot in slots:
-        _assert_slot(slot, is_starting=slot.key in machine._awaited_starts)
+        is_starting = slot.key in machine._awaited_starts
+        _assert_slot(slot, is_starting=is_starting)
+        if slot.recycled_at is not None:
+            has_exited = slot.key in machine._mailbox.exits
+            assert has_exited or is_starting or slot.unready, "recycling without a next run"
     _assert_indexes(machine._children, slots)
     _assert_machine(machine, slots)
 

@@ -1,6 +1,5 @@
 """Children that keep restarting without a crash loop."""
 
-import time
 from contextlib import closing
 
 import pytest
@@ -11,46 +10,19 @@ from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import fixed_options
 from otp.core import requests
 from otp.core.messages import NORMAL
-from otp.core.tree import WireChild, WireSupervisor
+from otp.core.tree import WireChild
 from otp.spec.tree import NodeOptions
-from otp.telemetry.health import Facts, assess
 from otp.testing import eventually
-from tests.otp.supervisor.test_job_history import Single
+from tests.otp.supervisor.exiting import exits, findings, start
 from tests.otp.updates.simulated_node import CRASH, ignore
+
+__all__ = ["start"]
 
 WEB = WireChild("web")
 
 
-@pytest.fixture
-def start(monkeypatch):
-    """Starts a simulated node, whose clock is also that of `time.time`."""
-
-    def start(*children, **fields):
-        node = Single(WireSupervisor("shop", (), max_restarts=100))
-        monkeypatch.setattr(time, "time", node.now)
-        supervisors = node.parts.supervisors
-        supervisors.roots.clear()
-        supervisors.start(WireSupervisor("shop", children, max_restarts=100, **fields))
-        node.wait(1)
-        return node
-
-    return start
-
-
-def findings(node):
-    conditions = node.get(requests.GetConditions())
-    return assess(Facts(node.now(), node.get(requests.NodeInfo()), conditions=conditions))
-
-
 def noted(node):
     return [(one.path, one.kind) for one in findings(node).notes]
-
-
-def exits(node, reason, *, every, times, address="web"):
-    for _ in range(times):
-        node.wait(every)
-        node.parts.spawner.exit(node.parts.supervisors.child(address).process, reason)
-    node.wait(1)
 
 
 FREQUENT = [("shop/web", "frequent_restarts")]

@@ -85,6 +85,8 @@ class Everything(RuleBasedStateMachine):
         self.waiting: set[int] = set()
         self.gone = self.started = False
         self.killed = False
+        self.ordered: dict[int, tuple[float, Any]] = {}  # key -> time and spec of its last start
+        self.planned: set[str] = set()  # the pids whose exit `recycle` allows
 
     # ------------------------------------------------------------ begin
 
@@ -97,6 +99,7 @@ class Everything(RuleBasedStateMachine):
         slow=st.lists(st.sampled_from([None, None, READY]), min_size=4, max_size=4),
         backoff=st.sampled_from([None, BACKOFF]),
         give_up=st.sampled_from([0.0, 0.0, 3.0]),
+        recycling=st.sets(st.sampled_from(IDS)),
     )
     def begin_static(
         self,
@@ -108,6 +111,7 @@ class Everything(RuleBasedStateMachine):
         slow: list[HealthConfig | None],
         backoff: Backoff | None,
         give_up: float,
+        recycling: set[str],
     ) -> None:
         children = tuple(
             WireChild(
@@ -117,6 +121,7 @@ class Everything(RuleBasedStateMachine):
                 backoff=backoff,
                 essential=name == "d",
                 health=health,
+                recycle=name in recycling and restart == "permanent",
             )
             for name, restart, sig, health in zip(IDS, restarts, significant, slow, strict=False)
         )
@@ -130,16 +135,19 @@ class Everything(RuleBasedStateMachine):
 
     # ------------------------------------------------------------ the shell's side of the contract
 
-    def feed(self, message: Input) -> None:
-        for effect in self.machine.step(message, self.now):
+    def feed(self, message: Input) -> list[Effect]:
+        effects = self.machine.step(message, self.now)
+        for effect in effects:
             self.check(effect)
         assert_invariants(self.machine)
+        return effects
 
     def check(self, effect: Effect) -> None:
         match effect:
             case StartProcess(key, child):
                 assert not self.gone and self.starting is None and not self.stopping
                 assert key not in {*self.live.values(), *self.unready}, "two processes in one slot"
+                self.ordered[key] = self.now, child
                 if isinstance(child, WireChild) and child.health is not None:
                     self.unready.add(key)
                 else:
@@ -165,6 +173,8 @@ class Everything(RuleBasedStateMachine):
                 self.started = True
             case SupervisorDelayed():
                 assert not self.gone and not self.started
+            case ChildReport("child_exited", pid=pid, recycled=True):
+                assert pid in self.planned and not self.gone, "a failure is not counted"
             case ChildReport() | EssentialExited():
                 assert not self.gone
 
@@ -222,8 +232,33 @@ class Everything(RuleBasedStateMachine):
     @rule(data=st.data(), reason=REASONS)
     def a_process_ends(self, data: st.DataObject, reason: Reason) -> None:
         pid = data.draw(st.sampled_from(sorted(self.live)))
+        self.end(pid, reason)
+
+    @precondition(lambda self: self.live)
+    @rule(data=st.data(), seconds=st.sampled_from([0.0, 0.5, 1.0]))
+    def a_process_finishes(self, data: st.DataObject, seconds: float) -> None:
+        self.now += seconds
+        self.end(data.draw(st.sampled_from(sorted(self.live))), NORMAL)
+
+    def end(self, pid: str, reason: Reason) -> None:
         self.stopping.pop(pid, None)
-        self.feed(ProcessExited(self.live.pop(pid), pid, reason))
+        key = self.live.pop(pid)
+        began, spec = self.ordered[key]
+        if spec.recycle is True and reason == NORMAL and self.now - began >= 1:
+            self.planned.add(pid)
+        was_idle = self.machine.idle
+        counted = self.counted_restarts()
+
+        effects = self.feed(ProcessExited(key, pid, reason))
+
+        if was_idle and pid in self.planned:
+            assert [type(effect) for effect in effects] == [ChildReport, StartProcess]
+            assert key == self.starting or key in self.unready
+            assert self.counted_restarts() == counted
+
+    def counted_restarts(self) -> list[list[float]]:
+        own = (slot.restarts for slot in self.machine._children.in_start_order())
+        return [[*log._times] for log in (self.machine._restarts, *own) if log is not None]
 
     @precondition(lambda self: self.stopping)
     @rule()
@@ -323,10 +358,19 @@ class Everything(RuleBasedStateMachine):
 class EverythingDynamic(Everything):
     """The same with dynamic children."""
 
-    @initialize(auto=AUTO, limit=st.integers(0, 4), restart=RESTARTS, significant=st.booleans())
-    def begin_static(self, auto: Any, limit: int, restart: Any, significant: bool) -> None:
+    @initialize(
+        auto=AUTO,
+        limit=st.integers(0, 4),
+        restart=RESTARTS,
+        significant=st.booleans(),
+        recycle=st.booleans(),
+    )
+    def begin_static(
+        self, auto: Any, limit: int, restart: Any, significant: bool, recycle: bool
+    ) -> None:
+        recycle = recycle and restart == "permanent"
         significant = significant and auto != "never" and restart != "permanent"
-        template = WireChild("t", restart=restart, significant=significant)
+        template = WireChild("t", restart=restart, significant=significant, recycle=recycle)
         spec = WireSupervisor("s", (template,), "simple_one_for_one", limit, 5.0, auto)
         self.machine = SupervisorMachine(spec)
         self.feed(Begin())

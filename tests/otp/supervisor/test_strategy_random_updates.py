@@ -42,7 +42,10 @@ class World:
 
     has_excuses = False
 
-    def __init__(self, seed, strategy):
+    def __init__(self, seed, strategy, *, recycle=False):
+        self.now = 0.0
+        self.tick = 0.4 if recycle else 0.0
+        self.reasons = [CRASH, NORMAL, NORMAL, NORMAL] if recycle else [CRASH, CRASH, CRASH, NORMAL]
         self.random = r = random.Random(seed)
         self.strategy, self.uses_otp_stop = strategy, r.random() < 0.3
         parallel = strategy == "one_for_one" and r.random() < 0.4
@@ -55,6 +58,7 @@ class World:
                 health=r.choice([None, HealthConfig(WireProbe("log"))]),
                 restart=r.choice(["permanent"] * 5 + ["transient", "never", "temporary"]),
                 depends_on=tuple(o for o in ids[:place] if parallel and r.random() < 0.4),
+                recycle=recycle,
             )
             for place, id in enumerate(ids)
         }
@@ -72,7 +76,8 @@ class World:
         self.calls, self.later, self.seen, self.pids = {}, [], Counter(), 0
 
     def feed(self, incoming):
-        effects = self.machine.step(incoming, 0.0)
+        self.now += self.tick
+        effects = self.machine.step(incoming, self.now)
         for effect in effects:
             match effect:
                 case e.StartProcess(key, child, label):
@@ -91,6 +96,8 @@ class World:
                     self.seen[getattr(result, "word", "ok")] += 1
                 case e.Requeue() | e.Delay() | e.Trial():
                     self.later.append(effect.input)
+                case e.ChildReport("child_exited", recycled=True):
+                    self.seen["recycled"] += 1
                 case e.SupervisorExited():
                     assert not self.processes, "an orphan"
         assert_invariants(self.machine)
@@ -103,7 +110,7 @@ class World:
             process.pid = f"<{self.pids}>"
             return self.feed(e.ProcessStarted(key, process.pid))
         del self.processes[key]
-        reason = SHUTDOWN if process.told else self.random.choice([CRASH, CRASH, CRASH, NORMAL])
+        reason = SHUTDOWN if process.told else self.random.choice(self.reasons)
         excuse = self.random.choice(["", "with_siblings", "alone"]) if self.has_excuses else ""
         if process.pid:
             return self.feed(e.ProcessExited(key, process.pid, reason, excuse=excuse))
@@ -280,3 +287,16 @@ def test_the_same_holds_while_a_deploy_excuses_some_exits(strategy, seeds):
         world = World(seed, strategy)
         world.has_excuses = True
         world.run()
+
+
+@pytest.mark.parametrize("strategy", STRATEGIES)
+@pytest.mark.parametrize("seeds", [pytest.param(range(20), id="few"), *many(20, 300, 1500)])
+def test_the_same_holds_for_children_that_recycle(strategy, seeds):
+    seen = Counter()
+    for seed in seeds:
+        print(f"seed {seed}")
+        world = World(seed, strategy, recycle=True)
+        world.has_excuses = seed % 2 == 1
+        world.run()
+        seen += world.seen
+    assert seen["recycled"] > 0
