@@ -89,6 +89,13 @@ def status(
     With `strict`, it waits longer for the node to compare its code with the disk, and to join its
     cluster.
     """
+    return examine(control, paths, jobs=jobs, strict=strict)[0]
+
+
+def examine(
+    control: ControlConnection, paths: Sequence[str], *, jobs: bool, strict: bool
+) -> tuple[Status, Facts]:
+    """Returns what `status` does, and the facts on which it rests."""
     cluster = cluster_of(control, wait=strict)
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
@@ -150,7 +157,7 @@ def status(
         one.kind == "failed_job" and one.path in history.failures for one in warnings
     )
     notes = [releases.note] if releases.note else []
-    return Status(
+    judged = Status(
         ok=has_all_shards and not (down or (jobs and has_failed_job)),
         at=now,
         named=named,
@@ -163,6 +170,7 @@ def status(
         notes=notes + [f"{one.path}: {one.text}" for one in (*doubts, *remarks)],
         has_doubts=bool(notes or doubts),
     )
+    return judged, facts
 
 
 def _file_conditions(
@@ -175,7 +183,9 @@ def _file_conditions(
 ) -> Iterator[Condition]:
     """Compares the node with its tree file. If no child is named, also with env files and otp."""
     mark = marker.read(control.run_dir) if control.run_dir else None
-    file = mark.file if mark else ""
+    if mark is None:
+        return
+    file = mark.file
     has_env_file = is_whole and any(one.kind == "has_env_file" for one in found)
     # Workers from Python may have large arguments. For them, `undeployed_code` shows an upgrade.
     has_workers = any(row.type == "worker" and not is_below(row.path, "otp") for row in rows)

@@ -107,4 +107,6 @@ def test_everything_shows_a_crash_loop(otp_main, otp_start, max_restarts):
     with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=SECONDS_MAX) as answer:
         assert b'child="root/pair/a",kind="crash_loop"} 1.0' in answer.read()
     otp_main("stop", "pair/a")
-    assert otp_main("status").stdout == "all is well\n"
+    note, last = otp_main("status").stdout.splitlines()
+    assert "`otp start root/pair/a`" in note
+    assert last == "all is well"
