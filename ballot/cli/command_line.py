@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from io import TextIOWrapper
-from typing import NoReturn
+from typing import NoReturn, TextIO
 
 from ballot.timeouts import timeout_factor
 
@@ -183,6 +183,20 @@ def stderr_joins_stdout() -> bool:
     return False
 
 
+def wrapped(text: str, stream: TextIO) -> str:
+    """Wraps our own sentences if the stream is a terminal."""
+    if not stream.isatty():
+        return text
+    from otp.core.terminal import wrap_text
+
+    return wrap_text(text, stream)
+
+
+def say(text: str, stream: TextIO | None = None) -> None:
+    """Prints our own sentences, by default to standard output."""
+    print(wrapped(text, stream or sys.stdout), file=stream, flush=True)
+
+
 def _discard_output() -> None:
     """Prevents a second error when the interpreter flushes standard output at exit."""
     null = os.open(os.devnull, os.O_WRONLY)
@@ -192,7 +206,7 @@ def _discard_output() -> None:
 
 def _fail(error: object, code: int) -> int:
     text = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
-    print(f"ballot: {text}", file=sys.stderr)
+    say(f"ballot: {text}", sys.stderr)
     return code
 
 
@@ -207,7 +221,8 @@ class _Parser(argparse.ArgumentParser):
     """Prints errors in one line; argparse would print the whole usage before them."""
 
     def error(self, message: str) -> NoReturn:
-        self.exit(EXIT_USAGE, f"{self.prog}: {message}; see `{self.prog} --help`\n")
+        text = f"{self.prog}: {message}; see `{self.prog} --help`\n"
+        self.exit(EXIT_USAGE, wrapped(text, sys.stderr))
 
 
 class _Version(argparse.Action):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -78,6 +79,11 @@ class DemoView:
         self._data, self._ballots, self._kills = data, ballots, kills
 
     def _print(self, text: str = "") -> None:
+        plain = Text.from_markup(text)
+        if self._console.file.isatty() and plain.cell_len > self._console.width:
+            from otp.core.terminal import wrap_text  # rich would split paths and commands
+
+            text = escape(wrap_text(plain.plain, sys.stdout))
         self._console.print(text, soft_wrap=True)
 
     @contextmanager

@@ -153,4 +153,9 @@ def _until_done(change: HistoryChange, act: Act, sleep: Callable[[float], None])
 
 def say(text: str) -> None:
     """Tells people what happens. Standard output belongs to the commands."""
-    print(printable(text), file=sys.stderr, flush=True)
+    text = printable(text)
+    if sys.stderr.isatty():
+        from otp.core.terminal import wrap_text
+
+        text = wrap_text(text, sys.stderr)
+    print(text, file=sys.stderr, flush=True)

@@ -9,7 +9,7 @@ import shutil
 import sqlite3
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from shlex import quote
@@ -175,7 +175,9 @@ def check(file: Path) -> int:
 # ------------------------------------------------------------ restore
 
 
-def restore(file: Path, folder: Path, *, as_owner: bool = False) -> None:
+def restore(
+    file: Path, folder: Path, *, as_owner: bool = False, say: Callable[[str], None] = print
+) -> None:
     """Fills an unused folder from a backup, and prints what people must know.
 
     Asks for the passphrase. `node.yaml` arrives last, when all else is on the disk. Raises
@@ -207,7 +209,7 @@ def restore(file: Path, folder: Path, *, as_owner: bool = False) -> None:
         if not was_there:
             with suppress(OSError):
                 folder.rmdir()  # only if it is empty
-    print(*_report(restored, folder), sep="\n", flush=True)
+    say("\n".join(_report(restored, folder)))
 
 
 def _check_unused(folder: Path, backup: Path) -> None:

@@ -92,7 +92,7 @@ class BenchResult(msgspec.Struct, frozen=True):
         return "\n".join((*self._table(), *self._notes(), self._summary()))
 
     def _table(self) -> Iterator[str]:
-        rows = [_HEADINGS, *map(_cells, self.children.values())]
+        rows = table_cells(self)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for path, *cells, remark in rows if self.children else ():
             right = (cell.rjust(width) for cell, width in zip(cells, widths[1:], strict=False))
@@ -118,6 +118,11 @@ class BenchResult(msgspec.Struct, frozen=True):
         start, stop = time_text(self.start_seconds), time_text(self.stop_seconds)
         text = f"the whole tree starts in {start} and stops in {stop}; {left}"
         return f"interrupted; {text}" if self.interrupted else text
+
+
+def table_cells(result: BenchResult) -> list[tuple[str, ...]]:
+    """Returns the headings and the rows of a result's table. The last cell of a row is a remark."""
+    return [_HEADINGS, *map(_cells, result.children.values())]
 
 
 def _cells(child: ChildResult) -> tuple[str, ...]:

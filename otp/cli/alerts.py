@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from otp.cli.command import FAILURE, OK, Command, ask, complain, node_arguments, print_answer
+from otp.cli.command import FAILURE, OK, Command, ask, complain, node_arguments, print_answer, prose
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import GetConditions, SendTestAlert
 
@@ -32,7 +32,7 @@ def _test_alert(arguments: argparse.Namespace) -> int:
     is_ok = "sent" in channels.values() and not result.errors
     lines = [_LINES[item] for item in channels.items() if item in _LINES]
     errors = [*result.errors.values()]
-    print_answer(arguments, {"ok": is_ok, **channels, "errors": errors}, *lines)
+    print_answer(arguments, {"ok": is_ok, **channels, "errors": errors}, *prose(*lines))
     return complain(OK if is_ok else FAILURE, *(f"otp test-alert: {text}" for text in errors))
 
 

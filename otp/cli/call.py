@@ -25,6 +25,7 @@ from otp.cli.command import (
     node_arguments,
     print_json,
     print_lines,
+    prose,
     run_dir,
 )
 from otp.client.client import Client
@@ -253,8 +254,8 @@ def _shell(arguments: argparse.Namespace) -> None:
             "call": node.call,
             "cast": node.cast,
             "kill": node.kill,
-            "ps": lambda: print(*view.table(node.processes(), time.time()), sep="\n"),
-            "tree": lambda: print(*view.tree(node.processes(), time.time()), sep="\n"),
+            "ps": lambda: print(*_text_of("ps", node), sep="\n"),
+            "tree": lambda: print(*_text_of("tree", node), sep="\n"),
             "__name__": "__console__",
         }
         if text is None:
@@ -278,10 +279,21 @@ def _shell(arguments: argparse.Namespace) -> None:
                 raise OtpError(tracebacks[-1].strip().splitlines()[-1])
 
 
+def _text_of(command: str, node: Node) -> list[str]:
+    """Returns the lines of `otp ps` or `otp tree`."""
+    rows, now = node.processes(), time.time()
+    if not sys.stdout.isatty():
+        return view.table(rows, now) if command == "ps" else view.tree(rows, now)
+    from otp.cli import tables
+
+    return tables.ps(rows, now) if command == "ps" else tables.tree(rows, now)
+
+
 def _interact(node: Node, names: dict[str, Any]) -> None:
     """Runs an interactive prompt until the end of input. Raises NotRunning."""
     first = node.processes()[0]
-    banner = BANNER.format(name=first.path, pid=first.pid)
+    lines = BANNER.format(name=first.path, pid=first.pid).split("\n")
+    banner = "\n".join(prose(*lines, hanging=4))
     try:
         from IPython import start_ipython
     except ImportError:

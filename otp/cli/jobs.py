@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import argparse
+import sys
 import time
 
-from otp.cli.command import Command, UsageError, ask, node_arguments, paint, print_answer
+from otp.cli.command import Command, UsageError, ask, node_arguments, paint, print_answer, prose
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.selection import find_all
 from otp.client.control.updates import OLDER_NODE
@@ -34,7 +35,15 @@ def _jobs(arguments: argparse.Namespace) -> None:
     rows = [HEADINGS, *(_cells(job, processes) for job in jobs)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     heading, *lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
-    print_answer(arguments, jobs, paint()(heading, "bold") if jobs else "no jobs", *lines)
+    lines.insert(0, paint()(heading, "bold") if jobs else "no jobs")
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        if jobs and tables.is_too_wide(lines):
+            cells = [(*HEADINGS, "REASON"), *map(_narrow_cells, jobs, rows[1:])]
+            optional = ("LAST RUN", "REASON", "NEXT RUN", "LAST SUCCESS")
+            lines = tables.narrow(cells, tables.Layout(optional, minor=("TOOK", "NODE")), "jobs")
+    print_answer(arguments, jobs, *lines)
 
 
 def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[ProcessInfo]) -> None:
@@ -53,7 +62,7 @@ def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[Proc
         except Undecodable as error:
             raise OtpError(f"--dismiss is not possible: {OLDER_NODE}") from error
     lines = [f"{path}: its failed run is dismissed" for path in paths]
-    print_answer(arguments, {"dismissed": paths}, *lines or ["no failed run to dismiss"])
+    print_answer(arguments, {"dismissed": paths}, *prose(*lines or ["no failed run to dismiss"]))
 
 
 def _dismiss_argument(parser: argparse.ArgumentParser) -> None:
@@ -74,6 +83,14 @@ def _cells(job: JobInfo, processes: list[ProcessInfo]) -> tuple[str, ...]:
         f"{job.result} ({job.reason})" if job.reason else job.result,
     )
     return tuple(one_line(cell, None) for cell in cells)
+
+
+def _narrow_cells(job: JobInfo, cells: tuple[str, ...]) -> tuple[str, ...]:
+    """Puts all that must not be cut into RESULT, and the reason into a column of its own."""
+    *first, _, next_run, _ = cells
+    result = job.result if job.overdue_since is None else f"{job.result} (overdue)"
+    reason = one_line(job.reason or "", None)
+    return *first, _local_time(job.last_success), next_run, result, reason
 
 
 def _next_run(job: JobInfo, processes: list[ProcessInfo]) -> str:

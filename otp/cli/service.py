@@ -16,7 +16,16 @@ from pathlib import Path
 
 import msgspec
 
-from otp.cli.command import OK, Command, UsageError, add_notes, complain, print_answer, print_lines
+from otp.cli.command import (
+    OK,
+    Command,
+    UsageError,
+    add_notes,
+    complain,
+    print_answer,
+    print_lines,
+    prose,
+)
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
 from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
 from otp.client.control.variables import Variables
@@ -351,7 +360,7 @@ def _install(arguments: argparse.Namespace) -> None:
         force=arguments.force, advice=advice, force_advice="replace it with --force"
     )
     following = service.next_commands()
-    lines = [f"wrote {file}; next:", *(f"  {command}" for command in following)]
+    lines = [*prose(f"wrote {file}; next:"), *(f"  {command}" for command in following)]
     print_answer(arguments, {"unit": str(file), "next": following}, *lines)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -16,6 +17,10 @@ from otp.client.control import view
 from otp.core.requests import ProcessInfo
 from otp.core.states import state_of
 from otp.core.terminal import columns_of, shorten, width_of, wrap
+from otp.core.text import short_size
+
+if TYPE_CHECKING:
+    from otp.client.control.snapshot import NodeSnapshot
 
 GAP = "  "
 CELL_COLUMNS_MIN = 20
@@ -113,11 +118,11 @@ def narrow(cells: Sequence[Sequence[str]], layout: Layout, command: str) -> list
     rows = [{name: row[name] for name in filled} for row in rows]
     titles = {name: paint()(name, "bold") for name in filled}
     lines, is_whole = fit([titles, *rows], columns_of(sys.stdout), layout)
-    return lines if is_whole else [*lines, *_hint(command)]
+    return lines if is_whole else [*lines, *hint(command)]
 
 
-def _hint(command: str) -> list[str]:
-    """Repeats the user's arguments, since they choose the node and the rows."""
+def hint(command: str) -> list[str]:
+    """Says where the whole table is. The user's arguments choose the node and the rows."""
     words = sys.argv[1:] if command in sys.argv[1:2] else [command]
     lines = prose(f"shortened to fit; see all with `otp {shlex.join(words)} | cat`")
     return [paint()(line, "faint") for line in lines]
@@ -125,11 +130,24 @@ def _hint(command: str) -> list[str]:
 
 def ps(rows: Sequence[ProcessInfo], now: float) -> list[str]:
     """Returns the lines of `otp ps`."""
-    colour = paint()
-    lines = view.table(rows, now, colour)
-    if not is_too_wide(lines):
-        return lines
+    lines = view.table(rows, now, paint())
+    return narrow(_process_cells(rows, now), _PS, "ps") if is_too_wide(lines) else lines
 
+
+def top(snapshot: NodeSnapshot, now: float) -> list[str]:
+    """Returns a narrow table for `otp top --once`. That of the live view would cut paths."""
+    headings, *body = _process_cells(snapshot.rows, now)
+    cells = [(*headings, "CPU%", "MEM")]
+    for row, line in zip(snapshot.rows, body, strict=True):
+        usage = snapshot.usage_of(row)
+        cells.append(line + ((f"{usage.cpu:.1f}", short_size(usage.memory)) if usage else ("", "")))
+    numbers = ("CPU%", "MEM")
+    layout = Layout((*numbers, *_PS.optional), _PS.minor, (*numbers, *_PS.right))
+    return narrow(cells, layout, "top")
+
+
+def _process_cells(rows: Sequence[ProcessInfo], now: float) -> list[tuple[str, ...]]:
+    colour = paint()
     cells = [(*view.HEADINGS, "KEY", "RELEASE")]
     has_releases = any(view.release_text(row) for row in rows if row.type != "zygote")
     for row in rows:
@@ -147,7 +165,7 @@ def ps(rows: Sequence[ProcessInfo], now: float) -> list[str]:
                 view.release_text(row) if has_releases else "",
             )
         )
-    return narrow(cells, _PS, "ps")
+    return cells
 
 
 def tree(rows: Sequence[ProcessInfo], now: float) -> list[str]:
@@ -162,4 +180,4 @@ def tree(rows: Sequence[ProcessInfo], now: float) -> list[str]:
         for row in view.tree_cells(rows, now, paint(), tree_lines(), names_max=columns // 2)
     ]
     lines = [line for parts, _ in fitted for line in parts]
-    return lines if all(is_whole for _, is_whole in fitted) else [*lines, *_hint("tree")]
+    return lines if all(is_whole for _, is_whole in fitted) else [*lines, *hint("tree")]

@@ -7,8 +7,11 @@ import re
 import unicodedata
 from typing import TextIO
 
-_WORD = re.compile(r"( *)((?:`[^`]*`|\S)+)")
-"""Matches a word with the spaces before it. A command between backticks counts as one word."""
+_PROGRAM = r"(?:ballot [a-z-]+(?![\w:-])|export [A-Z_]+=|pipx inject|(?:uv |\S+ -m )?pip install)"
+_COMMAND = rf"(?:^|(?<=[: ] )){_PROGRAM}(?:'[^']*'|.)*?(?= \((?:see )?`|; (?!ballot )|$)"
+"""Matches a command without backticks. It follows a colon, or has a line of its own."""
+_WORD = re.compile(rf"( *)({_COMMAND};?|(?:`[^`]*`|(?<!\w)'[/~.][^']*'|\S)+)")
+"""Matches a word with the spaces before it. A command or a quoted path counts as one word."""
 _COLOUR = re.compile(r"\033\[[0-9;]*m")
 
 
@@ -56,3 +59,13 @@ def wrap(text: str, columns: int, hanging: int = 2) -> list[str]:
         else:
             lines[-1] += spaces + word
     return lines
+
+
+def wrap_text(text: str, stream: TextIO) -> str:
+    """Wraps each line for the terminal behind a stream, and keeps indented lines indented."""
+    lines = []
+    for line in text.split("\n"):
+        indent = len(line) - len(line.lstrip(" "))
+        item = re.match(r" +\w  ", line)  # an answer with its key
+        lines += wrap(line, columns_of(stream), item.end() if item else indent + 2)
+    return "\n".join(lines)

@@ -28,6 +28,7 @@ from otp.cli.command import (
     duration,
     print_answer,
     print_json,
+    prose,
 )
 from otp.cli.run import enter_project, node_name, project_arguments, tree_of
 from otp.client import project
@@ -77,12 +78,36 @@ def _bench(arguments: argparse.Namespace) -> int:
                 print_json(_answer(benchmark.result(), [str(error)]))
             return complain(FAILURE, *f"otp bench: {error}".split("\n    "))
         problems = result.problems(arguments.max)
-        print_answer(arguments, _answer(result, problems), *str(result).split("\n"))
+        print_answer(arguments, _answer(result, problems), *_lines(result))
         if picture:
             write_output(picture, plot.svg(result, f"Recovery of {tree.id}", arguments.max))
     in_table = [] if arguments.json else result.problems()  # the table has them
     complain(OK, *(f"otp bench: {problem}" for problem in problems if problem not in in_table))
     return SIGNAL_EXIT + signals[0] if signals else DOWN if problems else OK
+
+
+def _lines(result: BenchResult) -> list[str]:
+    """Returns the text of the result. No column is dropped, since a second run would take long."""
+    lines = str(result).split("\n")
+    if not sys.stdout.isatty():
+        return lines
+    from otp.cli import tables
+
+    headings, *rows = results.table_cells(result)
+    height = len(rows) + 1 if rows else 0
+    table = lines[:height]
+    if tables.is_too_wide(table):
+        numbers = [row[:-1] for row in (headings, *rows)]
+        table = tables.narrow(numbers, tables.Layout(right=headings[1:]), "bench")
+        for path, *_, remark in rows:
+            if remark:
+                label = "" if remark.startswith("(") else f"{headings[-1]}: "
+                table += prose(f"{path}: {label}{remark}")
+
+    for line in lines[height:]:
+        is_output = line.startswith(" ")  # a program's own line
+        table += [line] if is_output else prose(line)
+    return table
 
 
 def _answer(result: BenchResult, problems: list[str]) -> dict[str, object]:

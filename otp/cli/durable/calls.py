@@ -9,6 +9,7 @@ from contextlib import suppress
 from otp.cli.command import (
     UsageError,
     print_answer,
+    prose,
 )
 from otp.cli.durable.child import (
     Child,
@@ -48,7 +49,9 @@ def timers(arguments: argparse.Namespace) -> None:
         found = child.ask(ListTimers(shard_of(key, len(child.shards())), key))
     rows = [(t.id, t.name or "-", t.method, _arguments(t), _time(t.due)) for t in found]
     headings = ("ID", "NAME", "METHOD", "ARGUMENTS", "DUE")
-    lines = table(headings, rows, left=len(headings)) if found else [f"key {key!r} has no timers"]
+    lines = (
+        table(headings, rows, left=len(headings)) if found else prose(f"key {key!r} has no timers")
+    )
     print_answer(arguments, {"count": len(found), "timers": found}, *lines)
 
 
@@ -76,7 +79,7 @@ def failed(arguments: argparse.Namespace) -> None:
     headings = ("ID", "KEY", "RECEIVER", "METHOD", "ARGUMENTS", "FAILED", "ERROR")
     lines = table(headings, rows, left=len(headings)) if calls else ["no calls have failed"]
     if discarded:
-        lines.append(f"older calls that were discarded at the limit: {discarded}")
+        lines += prose(f"older calls that were discarded at the limit: {discarded}")
     print_answer(arguments, {"count": len(calls), "discarded": discarded, "calls": calls}, *lines)
 
 
@@ -117,7 +120,7 @@ def drop(arguments: argparse.Namespace) -> None:
         for shard in child.shards():
             if (call := child.ask(DropCall(shard, arguments.drop))) is not None:
                 line = f"dropped the call {call.method} of key {call.key!r} to {_receiver(call)}"
-                return print_answer(arguments, call, view.one_line(line, None))
+                return print_answer(arguments, call, *prose(view.one_line(line, None)))
         with suppress(OlderNode):  # it keeps no failed calls
             if count := _settle(child, arguments.drop, retry=False):
                 return print_answer(arguments, {"count": count}, f"dropped {_calls(count)}")

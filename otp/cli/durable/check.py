@@ -10,7 +10,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from otp.cli.command import UsageError, connection_to, print_answer
+from otp.cli.command import UsageError, connection_to, print_answer, prose
 from otp.cli.durable.child import SHARD_SECONDS, Child, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.node_code import searching, usable_origin
@@ -45,7 +45,7 @@ def check(arguments: argparse.Namespace) -> None:
     counts = f"states: {report.states}, deferred calls: {report.calls}"
     if not report.errors:
         lines.append(f"{arguments.check} fits all data ({counts})")
-    print_answer(arguments, report, *(one_line(line, None) for line in lines))
+    print_answer(arguments, report, *prose(*(one_line(line, None) for line in lines)))
     if report.errors:
         raise OtpError(f"{arguments.check} does not fit (errors: {report.errors}, {counts})")
 
@@ -77,7 +77,7 @@ def accept(arguments: argparse.Namespace) -> None:
         )
     if problem := _complaint(health):
         raise OtpError(f"another node runs a different class, so continue there: {problem}")
-    print_answer(arguments, {"accepted": True}, f"{arguments.path} has accepted its class")
+    print_answer(arguments, {"accepted": True}, *prose(f"{arguments.path} has accepted its class"))
 
 
 def warn_of_mismatches(arguments: argparse.Namespace, children: Iterable[str]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -29,6 +30,9 @@ from otp.telemetry.durable_health import OTHER_DATA, GetHealth, Health
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
 POLL_SECONDS = 0.1
+_OPTIONAL = ("ERROR", "LAST ERROR", "KEY", "METHOD", "DUE", "FAILED", "NAME", "ARGUMENTS")
+_OPTIONAL_OF_SHARDS = ("OVERDUE", "KEYS", "NODES")
+"""The columns that a narrow terminal may shorten or drop, the most important one first."""
 
 
 def is_durable(arguments: argparse.Namespace, target: Selection) -> bool:
@@ -127,9 +131,17 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]], left: int) -> 
     """The first `left` columns are aligned to the left, the others to the right."""
     cells = [[view.one_line(cell, None) for cell in row] for row in (headings, *rows)]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return [
+    lines = [
         "  ".join(
             f"{cell:{'<' if n < left else '>'}{widths[n]}}" for n, cell in enumerate(row)
         ).rstrip()
         for row in cells
     ]
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        if rows and tables.is_too_wide(lines):
+            optional = (*_OPTIONAL, *_OPTIONAL_OF_SHARDS)
+            layout = tables.Layout(optional, minor=("RECEIVER", "BYTES"), right=headings[left:])
+            return tables.narrow(cells, layout, "durable")
+    return lines

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from otp.cli.command import (
     UsageError,
     print_answer,
+    prose,
 )
 from otp.cli.durable.child import Child, chosen_child, warn
 from otp.core.errors import OtpError, Undecodable
@@ -46,7 +47,7 @@ def erase(arguments: argparse.Namespace) -> None:
     if count < total:
         warn("a key without a state was deleted earlier, or is misspelled; compare with --keys")
     lines += ["{folder} on {node} may still have them; delete it".format(**one) for one in damaged]
-    print_answer(arguments, {"count": count, "damaged": damaged}, *lines)
+    print_answer(arguments, {"count": count, "damaged": damaged}, *prose(*lines))
 
 
 def _warn_of_older_nodes(child: Child, health: Health, shards: Iterable[int]) -> None:

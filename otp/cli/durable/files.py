@@ -11,7 +11,7 @@ from functools import partial
 
 import msgspec
 
-from otp.cli.command import add_notes, connection_to, print_answer
+from otp.cli.command import add_notes, connection_to, print_answer, prose
 from otp.cli.durable.check import warn_of_mismatches
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
@@ -37,7 +37,7 @@ def export(arguments: argparse.Namespace) -> None:
         else:
             write_file(arguments.output, child, lines)
             counts = Counts.of(counted)
-            print_answer(arguments, msgspec.structs.asdict(counts), f"exported {counts}")
+            print_answer(arguments, msgspec.structs.asdict(counts), *prose(f"exported {counts}"))
 
 
 def load(arguments: argparse.Namespace) -> None:
@@ -45,7 +45,7 @@ def load(arguments: argparse.Namespace) -> None:
         counts = import_file(file, child.address, child.ask, hold=arguments.hold)
     held = f"loaded {counts}; to finish the import, repeat this command without --hold"
     line = held if arguments.hold else f"imported {counts}"
-    print_answer(arguments, msgspec.structs.asdict(counts), line)
+    print_answer(arguments, msgspec.structs.asdict(counts), *prose(line))
     if not arguments.hold:
         warn_of_mismatches(arguments, [child.address])
 
@@ -120,4 +120,4 @@ def _print_summary(arguments: argparse.Namespace, summary: archive.Summary, last
     lines = [f"{path}: {counts}" for path, counts in summary.children.items()]
     left_out = {path: msgspec.structs.asdict(one) for path, one in summary.left_out.items()}
     answer = msgspec.structs.asdict(summary) | {"children": children, "left_out": left_out}
-    print_answer(arguments, answer, *lines, last)
+    print_answer(arguments, answer, *prose(*lines, last))

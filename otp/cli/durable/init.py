@@ -6,7 +6,7 @@ import argparse
 import time
 from functools import partial
 
-from otp.cli.command import print_answer
+from otp.cli.command import print_answer, prose
 from otp.cli.durable.child import POLL_SECONDS, Child, chosen_child, warn
 from otp.core.errors import OtpError
 from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus
@@ -36,7 +36,7 @@ def init(arguments: argparse.Namespace) -> None:
     keys = sum(shard.keys for shard in health.shards)
     has_changed = before != "present"
     line = f"initialised {path}" if has_changed else f"{path} is already initialised"
-    print_answer(arguments, {"changed": has_changed, "keys": keys}, f"{line}; keys: {keys}")
+    print_answer(arguments, {"changed": has_changed, "keys": keys}, *prose(f"{line}; keys: {keys}"))
 
 
 def _create_and_accept(child: Child) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import sys
 from collections.abc import Iterator
 from itertools import islice
 
@@ -14,6 +15,7 @@ from otp.cli.command import (
     connection_to,
     print_answer,
     print_lines,
+    prose,
 )
 from otp.cli.durable.child import chosen_child, table, target_of
 from otp.client.control import durable, view
@@ -44,7 +46,13 @@ def show(arguments: argparse.Namespace) -> None:
         if health.data != "present":
             texts += (f"its data is missing; {DATA_REMEDY.format(path)}",)
         remarks = [view.one_line(text, None) for text in texts if text]
-        lines += ["", path, *_shard_table(health), *remarks]
+        lines += ["", path, *_shard_table(health), *prose(*remarks)]
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        hint = tables.hint("durable")
+        if hint[0] in lines:  # once is enough for all tables
+            lines = [*(line for line in lines if line not in hint), *hint]
     print_answer(arguments, answers, *(lines[1:] or ["no durable child is running"]))
 
 

@@ -14,11 +14,13 @@ from otp.cli.command import (
     node_arguments,
     print_answer,
     print_lines,
+    prose,
     run_dir,
     tree_lines,
 )
 from otp.core import marker
 from otp.core.errors import OtpError
+from otp.core.text import one_line
 
 
 def _top(arguments: argparse.Namespace) -> None:
@@ -49,6 +51,12 @@ def _top(arguments: argparse.Namespace) -> None:
     height = len(snapshot.rows) + len(layout.notices(snapshot)) + 4
     screen = layout.render(state, 160, height, time.time())
     lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
+    if sys.stdout.isatty():
+        from otp.cli import tables
+
+        if tables.is_too_wide(lines):
+            notices = (one_line(text, None) for text, _ in layout.notices(snapshot))
+            lines = [*prose(lines[0].strip()), *tables.top(snapshot, time.time()), *prose(*notices)]
     updates = [as_json(update.info) for update in snapshot.updates]
     calls = [
         {
