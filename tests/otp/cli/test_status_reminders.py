@@ -99,7 +99,7 @@ def test_stopped_children_are_noted_until_they_start(otp_main, project, noted):
 def test_an_env_file_is_noted_while_a_child_has_other_values(project, noted):
     tree = f"""
     id: shop
-    env_file: [.env, {{path: local.env, required: false}}]
+    env_file: [app.env, {{path: local.env, required: false}}]
     env: {{FIXED: x}}
     children:
       - {{id: web, {SLEEP}, replicas: 2}}
@@ -108,7 +108,7 @@ def test_an_env_file_is_noted_while_a_child_has_other_values(project, noted):
     """
     app = "import otp\nclass Plain(otp.Actor):\n    def ping(self) -> None: ..."
     write(project, supervisors_yaml=tree, shop_py=app)
-    file = project / ".env"
+    file = project / "app.env"
     file.write_text("KEY=first\n")
     succeed(project, "run", "-d")
     file.write_text("# a comment\nKEY='first'\nFIXED=overridden\n")
