@@ -10,8 +10,9 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 import msgspec
@@ -22,11 +23,13 @@ from otp.client.control.limits import (
     STABLE_SECONDS,
     WAIT_SECONDS,
 )
+from otp.core.errors import OtpError
 from otp.core.text import did_you_mean, parse_duration
 
 if TYPE_CHECKING:
     from otp.client.control.own_releases import Access
     from otp.client.control_connection import ControlConnection
+    from otp.core.requests import UpdateInfo
 
     DeclaredAccess = Access | Callable[[argparse.Namespace], Access]
 
@@ -34,6 +37,9 @@ OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
 """Exit codes. USAGE: wrong arguments, or an error in the file. CHANGES: `otp diff` shows some."""
 DOWN = 3
 """The exit code of `otp status`, as of other supervisors, if something does not run."""
+EXPLAINED = ("deploy", "rollback", "reload", "restart", "start", "run")
+"""The commands whose failures have the layout of `failure` on a terminal."""
+UNCHANGED = "nothing was changed"
 PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
 
 
@@ -51,6 +57,37 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     access: DeclaredAccess = "change"
 
 
+class Attempt(msgspec.Struct):
+    """How far a command has come, so that a terminal can explain its failure: see `failure`.
+
+    `update` is the step that has failed, and `outcome` says how things stand if it fails now.
+    `is_repeatable`: the command may work once the user has changed their files.
+    """
+
+    run_dir: str = ""
+    node_options: Sequence[str] = ()
+    update: UpdateInfo | None = None
+    outcome: str = ""
+    is_repeatable: bool = False
+    notes: Sequence[str] = ()
+
+    def record(self, path: str, cause: str, began: float) -> None:
+        """Records that a child at or below `path` has failed since then, outside of an update."""
+        from otp.core.requests import UpdateInfo
+
+        self.update = UpdateInfo("", (), "failed", child=path, cause=cause, began=began)
+
+    @contextmanager
+    def watching(self, path: str) -> Iterator[None]:
+        """Blames an error in the block on the children at or below `path`."""
+        began = time.time() - STABLE_SECONDS  # the run that fails first has begun already
+        try:
+            yield
+        except OtpError as error:
+            self.record(path, str(error), began)
+            raise
+
+
 class UsageError(Exception):
     """The arguments contradict each other."""
 
@@ -63,6 +100,27 @@ def complain(code: int, *problems: str) -> int:
     for problem in problems:
         print(*prose(view.one_line(problem, None), stream=sys.stderr), sep="\n", file=sys.stderr)
     return code
+
+
+def fail(
+    arguments: argparse.Namespace,
+    code: int,
+    *problems: str,
+    remedies: Sequence[str] = (),
+    has_name: bool = True,
+) -> int:
+    """Like `complain`, for the failure of the command itself.
+
+    In a pipe, the command's name begins each of the `remedies`, and each problem if it `has_name`.
+    """
+    if arguments.command in EXPLAINED and sys.stderr.isatty():
+        from otp.cli import failure
+
+        failure.show(arguments, problems, remedies)
+        return code
+    name = f"otp {arguments.command}: "
+    lines = [name + problem if has_name else problem for problem in problems]
+    return complain(code, *lines, *(name + remedy for remedy in remedies))
 
 
 def prose(*lines: str, stream: TextIO | None = None, hanging: int = 2) -> list[str]:
@@ -84,6 +142,10 @@ def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
         arguments.notes = []
     arguments.notes.extend(texts)
     is_json = getattr(arguments, "json", False) or arguments.command == "call"
+    if sys.stderr.isatty():  # a person needs each note only once
+        shown = vars(arguments).setdefault("shown_notes", set())
+        texts = tuple(text for text in dict.fromkeys(texts) if text not in shown)
+        shown.update(texts)
     if not (is_json and shares_pipe()):
         complain(OK, *(f"otp {arguments.command}: {text}" for text in texts))
 

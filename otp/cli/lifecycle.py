@@ -9,12 +9,14 @@ PATH: see `otp.client.control.selection`.
 from __future__ import annotations
 
 import argparse
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
 from otp.cli.command import (
     PATH_HELP,
+    Attempt,
     Command,
     UsageError,
     add_notes,
@@ -23,6 +25,7 @@ from otp.cli.command import (
     duration,
     node_arguments,
     print_answer,
+    prose,
     run_dir,
     timeout_argument,
     wait_arguments,
@@ -37,6 +40,8 @@ from otp.client.control.lifecycle import (
 )
 from otp.client.control.selection import Selection
 from otp.client.control.updates import for_node
+from otp.core import phrases
+from otp.core.errors import OtpError, SupervisorError
 from otp.core.requests import (
     ChildNews,
 )
@@ -55,7 +60,7 @@ def _stop(arguments: argparse.Namespace) -> None:
             if note and arguments.json:
                 complain(0, f"otp stop: {note}")
             elif note:
-                print_answer(arguments, None, note)
+                print_answer(arguments, None, *prose(note))
         if not arguments.paths:
             pid = lifecycle.stop_node()
             answer = {"path": "", "state": "stopped", "pid": pid}
@@ -74,33 +79,54 @@ def _start(arguments: argparse.Namespace) -> None:
                     f"not running: {', '.join(missing)}"
                 )
                 complain(0, f"otp start: {text}")
-            lifecycle.start(target)
+            _start_one(arguments, lifecycle, target)
     _wait(arguments, targets)
+
+
+def _start_one(arguments: argparse.Namespace, lifecycle: Lifecycle, target: Selection) -> None:
+    began = time.time()
+    try:
+        lifecycle.start(target)
+    except OtpError as error:
+        refusal = error.__cause__
+        if isinstance(refusal, SupervisorError) and refusal.reason == "start_failed":
+            cause = f"{target.row.path} {phrases.DID_NOT_START}: {refusal.detail}"
+            arguments.attempt.record(target.row.path, cause, began)
+        raise
 
 
 def _restart(arguments: argparse.Namespace) -> None:
     if problem := problem_with(arguments.paths, rolling=arguments.rolling, pause=arguments.pause):
         raise UsageError(problem)
     with _lifecycle(arguments, new_code=arguments.new_code) as lifecycle:
-        targets = lifecycle.restart_paths(
-            arguments.paths,
-            rolling=arguments.rolling,
-            pause=arguments.pause if arguments.has_pause else None,
-            on_note=lambda note: add_notes(arguments, note),
-        )
+        try:
+            targets = lifecycle.restart_paths(
+                arguments.paths,
+                rolling=arguments.rolling,
+                pause=arguments.pause if arguments.has_pause else None,
+                on_note=lambda note: add_notes(arguments, note),
+            )
+        except OtpError:
+            if lifecycle.failed is not None and lifecycle.failed.cause:
+                arguments.attempt.update = lifecycle.failed
+                arguments.attempt.notes = lifecycle.failed.notes
+            raise
     _wait(arguments, targets)
 
 
 def _wait(arguments: argparse.Namespace, targets: Sequence[Selection]) -> None:
     for target in targets if arguments.wait else ():
-        wait_until_stable(arguments.run_dir, target.row.path, arguments.timeout)
+        with arguments.attempt.watching(target.row.path):
+            wait_until_stable(arguments.run_dir, target.row.path, arguments.timeout)
 
 
 @contextmanager
 def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iterator[Lifecycle]:
     if problem := problem_with(arguments.paths):
         raise UsageError(problem)
+    options = node_options(arguments)  # before the node is looked up
     arguments.run_dir = run_dir(arguments)
+    arguments.attempt = Attempt(arguments.run_dir, options)
     with connection_to(arguments.run_dir) as control, telling_terminal(control.run_dir):
 
         def show(event: ChildNews) -> None:

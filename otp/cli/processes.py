@@ -30,11 +30,11 @@ from otp.cli.command import (
     signal_number,
     tree_lines,
 )
-from otp.cli.updates import as_json
+from otp.cli.updates import as_json, node_options
 from otp.client.control import view
 from otp.client.control.cluster import require_cluster
 from otp.client.control.selection import find, find_all, refuse_standbys
-from otp.client.control.status import selected_rows, status
+from otp.client.control.status import Status, examine, selected_rows
 from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
 from otp.core.paths import is_in_any
@@ -71,24 +71,21 @@ def ps_lines(rows: list[ProcessInfo]) -> list[str]:
 
 
 def _status(arguments: argparse.Namespace) -> int:
-
     if arguments.cluster:
         return _cluster_status(arguments)
+    options = node_options(arguments)  # before the node is looked up
     arguments.run_dir = run_dir(arguments)
     with connection_to(arguments.run_dir) as control:
-        found = status(control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict)
-    lines = [f"{row.path}: {view.state_text(row, found.at)}{_why(row)}" for row in found.down]
-    if not found.down and found.has_all_shards:
-        lines = [f"{row.path}: {view.state_text(row, found.at)}" for row in found.named]
-    warnings = [f"{one.path}: {one.text}" for one in found.warnings]
-    problems = (view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable)
-    # A problem of the record store is in both lists.
-    lines += [text for text in problems if not any(one.startswith(text) for one in warnings)]
-    lines += _without_repeats(found.warnings)
-    lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
-    lines += [view.one_line(note, None) for note in found.notes]
-    if found.is_all_well and not found.named:
-        lines.append("all is well")
+        found, facts = examine(
+            control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict
+        )
+
+    if sys.stdout.isatty() and not arguments.json:
+        from otp.cli import status_screen
+
+        lines = status_screen.lines(found, facts, arguments.run_dir, options)
+    else:
+        lines = _piped_status(found)
     answer = {
         "ok": found.ok,
         "down": found.down,
@@ -101,6 +98,22 @@ def _status(arguments: argparse.Namespace) -> int:
         answer["notes"] = found.notes
     print_answer(arguments, answer, *lines)
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
+
+
+def _piped_status(found: Status) -> list[str]:
+    lines = [f"{row.path}: {view.state_text(row, found.at)}{_why(row)}" for row in found.down]
+    if not found.down and found.has_all_shards:
+        lines = [f"{row.path}: {view.state_text(row, found.at)}" for row in found.named]
+    warnings = [f"{one.path}: {one.text}" for one in found.warnings]
+    problems = (view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable)
+    # A problem of the record store is in both lists.
+    lines += [text for text in problems if not any(one.startswith(text) for one in warnings)]
+    lines += _without_repeats(found.warnings)
+    lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
+    lines += [view.one_line(note, None) for note in found.notes]
+    if found.is_all_well and not found.named:
+        lines.append("all is well")
+    return lines
 
 
 def _cluster_status(arguments: argparse.Namespace) -> int:

@@ -47,6 +47,14 @@ def missing_programs_and_folders(tree: Supervisor) -> Iterator[Problem]:
             yield Problem(text, path=f"{tree.id}/{path}.{field}")
 
 
+def namesake_of_root(tree: Supervisor) -> Iterator[Problem]:
+    """Yields a warning if `otp restart ID` may be meant for one child, but restarts them all."""
+    if len(tree.children) > 1 and any(child.id == tree.id for child in tree.children):
+        child = f"{tree.id}/{tree.id}"
+        text = f"it has the id of the root, so `otp restart {tree.id}` restarts the whole tree"
+        yield Problem(f"{text}; rename one of them, or write {child}", path=child)
+
+
 def _missing(spec: ChildSpec) -> Iterator[tuple[str, str]]:
     if isinstance(spec.logs, ChildLogs) and spec.logs.file:
         parent = os.path.dirname(os.path.dirname(os.path.abspath(spec.logs.file)))

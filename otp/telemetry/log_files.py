@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import re
 import stat
@@ -583,9 +584,14 @@ def _path_of(source: _Source, file: str) -> str:
 
 
 def last_lines(
-    folder: str, names: list[str], count: int, since: float = 0.0, stream: str | None = None
+    folder: str,
+    names: list[str],
+    count: int,
+    since: float = 0.0,
+    stream: str | None = None,
+    until: float = math.inf,
 ) -> list[LogLine]:
-    """Returns the last lines of several log files, sorted by time; none before `since`.
+    """Returns the last lines of several log files, sorted by time; from `since` to `until`.
 
     With a `stream`, only its lines count.
     """
@@ -593,7 +599,7 @@ def last_lines(
     for source in _merged(_source(folder, name) for name in names):
         untimed_max = UNTIMED_MAX if since else count
         newest = takewhile(lambda line: line.at >= since, _read_backwards(source, untimed_max))
-        wanted = (line for line in newest if stream in (None, line.stream))
+        wanted = (line for line in newest if stream in (None, line.stream) and line.at <= until)
         lines += reversed([line for _, line in zip(range(count), wanted, strict=False)])
     lines.sort(key=lambda line: line.at)  # stable, so lines with the same time keep their order
     return lines[-count:] if count else []

@@ -117,9 +117,10 @@ class CodeChange:
             except UpdateAborted as error:
                 if self._trial.is_undoing:
                     yield from self.inputs.after_undo()
+                    yield from self.next_step.await_probe()
                 self._report(has_failed=error.state == "failed" and not self._trial.is_committed)
                 if isinstance(error, _Undone):
-                    raise UpdateAborted(f"{error}; {self._outcome()}", state=error.state) from None
+                    raise UpdateAborted(error, error.state, outcome=self._outcome()) from None
                 raise
             # After a real switch, the children that the old code has held up may start at last.
             if self._switches_release and not self.is_unchanged:
@@ -160,7 +161,7 @@ class CodeChange:
             )
         )
         if isinstance(saved, str):
-            raise UpdateAborted(f"{saved}; {UNCHANGED}")
+            raise UpdateAborted(saved, outcome=UNCHANGED)
         self.inputs.after_save(saved)
         return saved
 
@@ -169,7 +170,7 @@ class CodeChange:
         self.has_begun_loading = True
         self.summary.report(step="importing", release=release.name)
         if problem := (yield from self.folders.check_imports(release)):
-            raise UpdateAborted(f"{problem}; {UNCHANGED}")
+            raise UpdateAborted(problem, outcome=UNCHANGED)
         if not self._update.is_dry_run:
             self.releases.mark_deploy(release)
         extension = max(release.import_extension, import_limit.extension_for(tree))
@@ -177,7 +178,7 @@ class CodeChange:
             lambda then: self.releases.prepare(release, then, tree), extension=extension
         )
         if problem:
-            raise UpdateAborted(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
+            raise UpdateAborted(f"cannot load release {release.name}: {problem}", outcome=UNCHANGED)
         # This comes before the plan, which only has the children of running supervisors.
         if self._switches_release:
             table = self.releases.table
@@ -191,11 +192,11 @@ class CodeChange:
         results = yield from self._update.results_of(begin, seconds, can_cancel=True)
         if self._update.cancelled_by:
             raise UpdateAborted(
-                f"cancelled by {self._update.cancelled_by}; {UNCHANGED}", state="cancelled"
+                f"cancelled by {self._update.cancelled_by}", outcome=UNCHANGED, state="cancelled"
             )
         if not results:
             problem = f"{self.summary.info.step} the release took more than {seconds:g} s"
-            raise UpdateAborted(f"{problem}; {UNCHANGED}")
+            raise UpdateAborted(problem, outcome=UNCHANGED)
         return results[0]
 
     # ------------------------------------------------------------ the trial
@@ -406,7 +407,8 @@ class CodeChange:
                 return
         if stale := self.stale(rollout):
             raise UpdateAborted(
-                f"{stale[0].display_path} keeps restarting; see `otp logs {stale[0].display_path}`"
+                f"{stale[0].display_path} keeps restarting",
+                advice=f"see `otp logs {stale[0].display_path}`",
             )
 
     def _jobs(self) -> Iterator[str]:
@@ -494,8 +496,9 @@ class CodeChange:
         if isinstance(answer, Failure):
             display_path = self._supervisors.display_path(path)
             raise UpdateAborted(
-                f"{display_path} did not start: {start_problem(answer)}; it was not running before "
-                f"either; use `otp stop {display_path}` to leave it out"
+                f"{display_path} did not start: {start_problem(answer)}",
+                outcome="it was not running before either",
+                advice=f"use `otp stop {display_path}` to leave it out",
             )
         self.summary.count(member.display_path, "replace")
 
@@ -573,14 +576,14 @@ class CodeChange:
         """Returns the error that ends the update. `problems` are those of the undo."""
         root = self._supervisors.root
         if root is None or root.is_stopping:  # no child is expected to run
-            return _Undone(str(cause), state=cause.state)
+            return _Undone(cause, cause.state)
         problems = [*problems[:1]]
         if down := list(dict.fromkeys(self._still_down())):
             problems.append(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running")
         if problems:
-            outcome = f"going back failed too: {'; '.join(problems)}; see `otp status`"
-            return UpdateAborted(f"{cause}; {outcome}", state=cause.state)
-        return _Undone(str(cause), state=cause.state)
+            outcome = f"going back failed too: {'; '.join(problems)}"
+            return UpdateAborted(cause, cause.state, outcome=outcome, advice="see `otp status`")
+        return _Undone(cause, cause.state)
 
     def _outcome(self) -> str:
         """Describes the node after an undo that has met no problem."""

@@ -131,7 +131,7 @@ class Deployer:
         self._code.next_step.folder = folder
         # The request names another folder, but this node has no release link to move there.
         if folder not in ("", table.current.code.folder) and not self._releases.link:
-            raise UpdateAborted(f"{NO_LINK}; {UNCHANGED}")
+            raise UpdateAborted(NO_LINK, outcome=UNCHANGED)
         before = expanded(self._supervisors.tree)
         tree = expanded(request.tree or before)
         if request.no_migrate:
@@ -177,6 +177,7 @@ class Deployer:
             has_failed = error.state == "failed" and not self._trial.is_committed
             if has_tried and has_failed and (advice := self._memory.further_back()):
                 self._note(advice)
+                error.advice += (advice,)
             raise
 
     def _roll_back(self, history: TreeHistory) -> Steps[None]:
@@ -208,7 +209,7 @@ class Deployer:
         try:
             folder = self._memory.previous()
         except Unusable as error:
-            raise UpdateAborted(f"{error}; {UNCHANGED}") from None
+            raise UpdateAborted(str(error), outcome=UNCHANGED) from None
         self._note(
             f"the node remembers only the folder {folder}, so the rollback keeps the current tree; "
             "if that release needs another tree, put it in the tree file, and use "
@@ -254,7 +255,7 @@ class Deployer:
         changes = changes.postponing(upgrading)
         # Find out now whether the link can move, and not after all processes are replaced.
         if releases.link and (problem := link_problem(releases.link, new.code.folder)):
-            raise UpdateAborted(f"{problem}; {UNCHANGED}")
+            raise UpdateAborted(problem, outcome=UNCHANGED)
         before = expanded(self._supervisors.tree)
         rollout = Rollout(
             releases.table, new, scope=("",), specs=changes.specs, leaving=changes.leaving
@@ -307,8 +308,8 @@ class Deployer:
                 yield from self._reload_rest(tree, new)
         except UpdateAborted as error:
             self._report.note_unapplied(tree)
-            rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
-            raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
+            rest = f"{new.name} is deployed, but the rest of the tree is not"
+            raise UpdateAborted(error, error.state, outcome=rest, advice="see `otp diff`") from None
         self._report.note_untested(idle)
         # This is `--no-migrate`. A rollback runs no migration either, but never skips one.
         if self._update.kind == "deploy" and not self._migrates:
@@ -354,7 +355,8 @@ class Deployer:
                 row = self._report.rows([change])
                 raise UpdateAborted(
                     f"--no-migrate cannot skip the migration in {row}, since that "
-                    f"supervisor is new or restarts; take it out of the tree for now; {UNCHANGED}"
+                    f"supervisor is new or restarts; take it out of the tree for now",
+                    outcome=UNCHANGED,
                 )
 
     def _plan(
@@ -363,14 +365,16 @@ class Deployer:
         try:
             changes = plan_deploy(before, tree, self._releases.includes, migrate=migrate)
         except ValueError as error:
-            raise UpdateAborted(f"{error}; {UNCHANGED}") from None
+            raise UpdateAborted(str(error), outcome=UNCHANGED) from None
         for change in changes.later:
             # A dynamic supervisor gets a template to which its running children cannot be swapped.
             if isinstance(change, Template) and address_of(change) in changes.leaving:
                 above = self._supervisors.supervisor_at(change.supervisor)
                 if above is not None and above.entries():
                     problem = f"the children of {above.path} cannot switch to their new template"
-                    raise UpdateAborted(f"{problem} while they run; stop them first; {UNCHANGED}")
+                    raise UpdateAborted(
+                        f"{problem} while they run; stop them first", outcome=UNCHANGED
+                    )
         return changes
 
     # ------------------------------------------------------------ before the commit
@@ -421,8 +425,9 @@ class Deployer:
         if child.is_enabled and child.waits_for_sibling:
             row = self._report.row(path_of(address))
             raise UpdateAborted(
-                f"{row} waits for a sibling that has not started; if this "
-                "release repairs it, use `otp deploy --no-migrate`, then `otp deploy --migrate`"
+                f"{row} waits for a sibling that has not started",
+                advice="if this release repairs it, use `otp deploy --no-migrate`, then "
+                "`otp deploy --migrate`",
             )
 
     def _has_waiting_supervisor(self, address: str) -> bool:
@@ -451,7 +456,7 @@ class Deployer:
         # After the wait, its supervisor is gone, it still runs, or a sibling now holds it up.
         if child.parent is None or child.process or child.waits_for_sibling:
             raise UpdateAborted(
-                f"{display_path} has not finished its previous run; see `otp status`"
+                f"{display_path} has not finished its previous run", advice="see `otp status`"
             )
         if child.spec is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
@@ -473,13 +478,14 @@ class Deployer:
         if error_word(answer) != "start_failed":
             # Its siblings must not wait for this update.
             yield from self._update.ask(path, e.StartAfter(first="", ids=(id,)))
-            raise UpdateAborted(f"{display_path} was interrupted; see `otp events`")
+            raise UpdateAborted(f"{display_path} was interrupted", advice="see `otp events`")
         self._memory.migration_failed(child.parent.address_of(id), new)
         if had_finished:  # which is still true of the release that stays
             child.forget()
             child.mark_finished()
         raise UpdateAborted(
-            f"{display_path} failed: {start_problem(answer)}; see `otp logs {display_path}`"
+            f"{display_path} failed: {start_problem(answer)}",
+            advice=f"see `otp logs {display_path}`",
         )
 
     def _start_new(self, rollout: Rollout, change: Add | Replace) -> Steps[None]:

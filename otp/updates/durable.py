@@ -76,7 +76,7 @@ class DurableSteps:
         for warning in verdict.warnings:
             self._summary.warn(warning)
         if verdict.problem:
-            raise UpdateAborted(f"{verdict.problem}; {UNCHANGED} ({OVERRIDE})")
+            raise UpdateAborted(verdict.problem, outcome=f"{UNCHANGED} ({OVERRIDE})")
 
     def _changed_receivers(self, new: Release, tree: WireSupervisor) -> dict[str, WireChild | None]:
         before = receivers_in(self._supervisors.tree)
@@ -139,9 +139,11 @@ class DurableSteps:
             )
             verdict: Verdict | str = yield from self._code.await_result(start)
         if isinstance(verdict, str):
-            raise UpdateAborted(f"the check of {display_path} failed: {verdict}; {UNCHANGED}")
+            raise UpdateAborted(f"the check of {display_path} failed: {verdict}", outcome=UNCHANGED)
         if verdict.problem:
-            raise UpdateAborted(f"{display_path}: {verdict.problem}; {UNCHANGED} ({OVERRIDE})")
+            raise UpdateAborted(
+                f"{display_path}: {verdict.problem}", outcome=f"{UNCHANGED} ({OVERRIDE})"
+            )
         for warning in verdict.warnings:
             self._summary.warn(f"{display_path}: {warning}")
         return verdict.version_rises
@@ -161,7 +163,8 @@ class DurableSteps:
         if link and after.startswith(f"{folder}/") and not self._skip_data_check:
             raise UpdateAborted(
                 f"{display_path} would leave its data behind in {before}; stop the node, "
-                f"and move `dir` out of the release folder; {UNCHANGED} ({OVERRIDE})"
+                f"and move `dir` out of the release folder",
+                outcome=f"{UNCHANGED} ({OVERRIDE})",
             )
         self._summary.warn(
             f"{display_path} changes its `dir` to {after}, and its data stays in {before}"
@@ -198,5 +201,5 @@ class DurableSteps:
                         )
                 except UpdateAborted as error:
                     text = "its version has risen, so it keeps the new code: deploy a fix"
-                    raise UpdateAborted(f"{error}; {text}", state=error.state) from None
+                    raise UpdateAborted(error, error.state, outcome=text) from None
             self._summary.count(shard.display_path, "upgrade")

@@ -94,7 +94,7 @@ class GroupKeeper:
             if error.state != "failed":
                 raise
             cause = "it was restarted because of `update.group`, and the update itself stays"
-            raise UpdateAborted(f"{error}; {cause}") from None
+            raise UpdateAborted(error, outcome=cause) from None
 
     def restore(self, is_due: IsDue = follows) -> Steps[None]:
         """Like `catch_up`, for an undo: a member that fails does not hold up the others."""

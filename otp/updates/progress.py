@@ -21,6 +21,7 @@ from otp.core.requests import (
     WhyLeft,
 )
 from otp.spec.diff import Path
+from otp.updates.steps import UpdateAborted
 
 WARNINGS_MAX = 20
 """The limit of warnings in the result of a deploy, since each key may cause one."""
@@ -59,13 +60,12 @@ class Progress:
             self.info = replace(self.info, version=self.info.version + 1, **fields)
             self._changed()
 
-    def with_log_hint(self, path: Path, problem: str) -> str:
-        """Returns the error message for a child, with the command that shows its output."""
+    def failure_of(self, path: Path, problem: str) -> UpdateAborted:
+        """Returns the error for a child, with the command that shows its output."""
+        child = self._display_path(path)
         is_last = self.info.done + 1 >= self.info.changes
-        rest = "" if is_last else "; the others were not restarted"
-        return (
-            f"{self._display_path(path)} {problem}{rest}; see `otp logs {self._display_path(path)}`"
-        )
+        rest = "" if is_last else "the others were not restarted"
+        return UpdateAborted(f"{child} {problem}", outcome=rest, advice=f"see `otp logs {child}`")
 
 
 class DeploySummary:

@@ -176,13 +176,14 @@ class Reloader:
         answer = yield from self._start(path, if_failed="stay")
         if isinstance(answer, Failure):
             yield from self.declare(undo, fresh=spec.id)
-            problem = f"did not start: {start_error(answer)}; it has its previous spec again"
+            problem = f"{self._supervisors.display_path(path)} did not start: {start_error(answer)}"
+            outcome = "it has its previous spec again"
             # As above, a job that people or a schedule start must not run because of a reload.
             if undo.spec.autostart or not is_job(undo.spec):
                 again = yield from self._start(path, if_failed="resume")
                 if isinstance(again, Failure):
-                    problem += f", which did not start either: {start_error(again)}"
-            raise UpdateAborted(f"{self._supervisors.display_path(path)} {problem}")
+                    outcome += f", which did not start either: {start_error(again)}"
+            raise UpdateAborted(problem, outcome=outcome)
 
     def _start(self, path: Path, *, if_failed: e.IfFailed) -> Steps[Any]:
         """Starts a declared child that has no process. Returns the child, or the `Failure`."""
@@ -204,8 +205,8 @@ class Reloader:
             raise
         if isinstance(answer, Failure):
             yield from self.declare(undo)
-            problem = f"did not start: {start_error(answer)}; it was removed"
-            raise UpdateAborted(f"{self._supervisors.display_path(path)} {problem}")
+            problem = f"{self._supervisors.display_path(path)} did not start: {start_error(answer)}"
+            raise UpdateAborted(problem, outcome="it was removed")
 
     def declare(self, change: AnyChange, fresh: str = "") -> Steps[None]:
         """Changes the declared tree, and gives the new specs to the supervisor and all above it.

@@ -220,13 +220,14 @@ class ProcessReplacer:
         """Aborts the update after a failed start, rolling back first if that can help."""
         display_path = self._supervisors.display_path(path)
         problem = f"{phrases.DID_NOT_START}: {start_error(failure)}"
+        cause = f"{display_path} {problem}"
         # The new process has failed beside the old one, so nothing needs to be restored.
         if tried.start_first and self._supervisors.process_at(path) is not None:
-            raise RolledBack(f"{display_path} {problem}; its previous version is still running")
+            raise RolledBack(cause, outcome="its previous version is still running")
         if tried.if_failed == "fail":
-            raise UpdateAborted(self._progress.with_log_hint(path, problem))
+            raise self._progress.failure_of(path, problem)
         if tried.if_failed == "stay":
-            raise UpdateAborted(f"{display_path} {problem}; it stays stopped, with its old spec")
+            raise UpdateAborted(cause, outcome="it stays stopped, with its old spec")
         yield from self._roll_back(path, old, problem)
 
     def _roll_back(
@@ -250,9 +251,11 @@ class ProcessReplacer:
         request = e.ReplaceChild(id, spec, run=run, stable_for=seconds, may_finish=may_finish)
         failure = yield from self._restore(path, request)
         if failure is not None:
-            text = f"{_NOR_PREVIOUS}, and will keep being retried"
-            raise UpdateAborted(f"{display_path} {problem}; {text}: {start_error(failure)}")
-        raise RolledBack(f"{display_path} {problem}; its previous version is running again")
+            text = f"{_NOR_PREVIOUS}, and will keep being retried: {start_error(failure)}"
+            raise UpdateAborted(f"{display_path} {problem}", outcome=text)
+        raise RolledBack(
+            f"{display_path} {problem}", outcome="its previous version is running again"
+        )
 
     # ------------------------------------------------------------ swapping a running process
 
@@ -429,6 +432,7 @@ class ProcessReplacer:
         options.revert(old)
         whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
         problem = f"{old.path} {phrases.DID_NOT_START}{whose}: {start_problem(failure)}"
+        outcome = ""
         if not options.can_go_back:
             yield from self._start_tracked(replacement, replace(request, if_failed="resume"))
         elif not request.start_first:
@@ -437,12 +441,12 @@ class ProcessReplacer:
             # `revert` has chosen the code and the spec of this start.
             failure = yield from self._restore(path, replace(request, run=None), replacement)
             if failure is not None:
-                problem += f"; {_NOR_PREVIOUS}: {start_problem(failure)}"
-            elif warning := _warning(replacement, swap.policy, in_time=True):
-                problem += f"; {warning}"
+                outcome = f"{_NOR_PREVIOUS}: {start_problem(failure)}"
+            else:
+                outcome = _warning(replacement, swap.policy, in_time=True)
         if options.can_cancel:
             self._update.check_cancelled()
-        raise UpdateAborted(problem)
+        raise UpdateAborted(problem, outcome=outcome)
 
     def _start_tracked(
         self, replacement: Replacement, request: e.ReplaceChild, *, can_cancel: bool = False

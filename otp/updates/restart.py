@@ -131,7 +131,7 @@ class Restarter:
             if error.state != "failed":
                 raise
             problem = str(error).removeprefix(f"{old.path} ")
-            raise UpdateAborted(self._progress.with_log_hint(path[:-1], problem)) from None
+            raise self._progress.failure_of(path[:-1], problem) from None
         if swapped.new is not None:
             self._update.child_updated(path, "started", swapped.new.os_pid)
         self._update.next_pause = options_of(keys.spec.children[0], keys).pause or 0.0
@@ -228,7 +228,7 @@ class Restarter:
                 probe.stop()
             if "" not in results:
                 problem = f"is not ready {seconds:g} s after its `reload_signal`: {probe.problem}"
-                raise UpdateAborted(self._progress.with_log_hint(path, problem))
+                raise self._progress.failure_of(path, problem)
         self._update.next_pause = options.pause or 0.0
 
     def _watch(
@@ -240,9 +240,7 @@ class Restarter:
         if not serves(process):
             self._update.check_may_start(path)
             why = self._supervisors.child(path).last_exit or "killed"
-            raise UpdateAborted(
-                self._progress.with_log_hint(path, f"exited after its `reload_signal`: {why}")
-            )
+            raise self._progress.failure_of(path, f"exited after its `reload_signal`: {why}")
 
     def _check_programs(self, path: Path, inner: RunningSupervisor) -> Steps[None]:
         """Watches the programs of a restarted supervisor, which had no trial of their own."""
@@ -263,7 +261,7 @@ class Restarter:
             # Its supervisor is new, so any crash or restart has happened since this restart.
             if _is_crash(why) or below.child(spec.id).restarts:
                 child = (*below.address.split("/"), spec.id)
-                raise UpdateAborted(self._progress.with_log_hint(child, f"exited again: {why}"))
+                raise self._progress.failure_of(child, f"exited again: {why}")
 
 
 def _is_crash(last_exit: str) -> bool:

@@ -90,7 +90,7 @@ class ShardGuard:
                     if child.copies > 1:
                         yield from self._await_safe_stop(child, interrupt)
         except UpdateAborted as error:
-            raise UpdateAborted(f"{error}; nothing was changed", state=error.state) from None
+            raise UpdateAborted(error, error.state, outcome="nothing was changed") from None
 
     def replacing(self, replaced: Replaced, steps: Steps[T], interrupt: Interrupt) -> Steps[T]:
         """Takes the steps once that is safe, then waits for the shards that served before."""

@@ -24,11 +24,29 @@ If that value is an `UpdateAborted`, it is raised."""
 
 
 class UpdateAborted(Exception):
-    """Ends an update that has failed or was cancelled. The user sees the message."""
+    """Ends an update that has failed or was cancelled. The user sees the message.
 
-    def __init__(self, problem: str, state: UpdateState = "failed") -> None:
-        super().__init__(problem)
+    It says what has failed, then how things stand (`outcome`), then what to do (`advice`). A
+    terminal shows these parts apart. `problem` may be an earlier error, to which this one adds.
+    """
+
+    def __init__(
+        self,
+        problem: str | UpdateAborted,
+        state: UpdateState = "failed",
+        *,
+        outcome: str = "",
+        advice: str = "",
+    ) -> None:
+        super().__init__("; ".join(filter(None, (str(problem), outcome, advice))))
         self.state = state
+        self.cause = str(problem)
+        self.outcome: tuple[str, ...] = (outcome,) if outcome else ()
+        self.advice: tuple[str, ...] = (advice,) if advice else ()
+        if isinstance(problem, UpdateAborted):
+            self.cause = problem.cause
+            self.outcome = problem.outcome + self.outcome
+            self.advice = problem.advice + self.advice
 
 
 class RolledBack(UpdateAborted):

@@ -6,6 +6,7 @@ The parts decide from this state. They write to the display (`progress.py`), but
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
@@ -120,12 +121,12 @@ class Update:
         """Starts the steps."""
         self.first_serial = self.supervisors.next_serial
         with contained(self._end_plainly):
-            self.progress.set(state="running")
+            self.progress.set(state="running", began=time.time())
             self.driver.start(self.steps, self._finished)
 
     def _finished(self, error: UpdateAborted | None) -> None:
         if self._mistake:
-            error = UpdateAborted(str(error or f"{self._mistake}; its changes stay"))
+            error = UpdateAborted(error or f"{self._mistake}; its changes stay")
         with contained(self._end_plainly):
             # The update has failed, and the node has contained an exception since it was queued.
             if error is not None and containment.count > self._exceptions_before:
@@ -133,7 +134,14 @@ class Update:
             if error is None:
                 self.progress.set(state="done", child="", phase="")
             else:
-                self.progress.set(state=error.state, problem=str(error), phase="")
+                self.progress.set(
+                    state=error.state,
+                    problem=str(error),
+                    cause=error.cause,
+                    outcome=error.outcome,
+                    remedies=error.advice,
+                    phase="",
+                )
 
     def _bring_back(self) -> None:
         """An exception may have come between a stop and its start, where no step expects one."""
@@ -255,7 +263,9 @@ class Update:
         self.check_may_start(path)
         child = self.supervisors.display_path(path)
         if running.parent is None:
-            raise UpdateAborted(f"the supervisor of {child} is not running; start it first")
+            raise UpdateAborted(
+                f"the supervisor of {child} is not running", advice="start it first"
+            )
         raise UpdateAborted(f"{child} no longer exists")
 
     # ------------------------------------------------------------ waiting

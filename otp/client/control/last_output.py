@@ -1,4 +1,4 @@
-"""Adds a program's last lines of output to the error of a failed restart."""
+"""Finds the last lines that a program wrote before it failed."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import re
 import time
 from collections.abc import Sequence
 from itertools import takewhile
+from typing import Any
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line
@@ -31,23 +32,35 @@ _begins_stack = re.compile(f": {phrases.KILLED_BY_TIMEOUT}$|^(Current thread|Thr
 
 def with_last_output(problem: str, control: ControlConnection, path: str, since: float) -> str:
     """Appends what the failed program at or below `path` wrote, if the node has log files."""
-    found = marker.read(control.run_dir) if control.run_dir and path else None
-    if found is None or not found.log_dir:
-        return problem
-    try:
-        lines = _read(found.log_dir, path, since)
-    except OSError:  # unreadable logs must not hide the problem
-        return problem
-    excerpt = " | ".join(
-        one_line(line, LINE_CHARS_MAX) for line in _failed_run(lines)[-LINES_SHOWN:]
-    )
+    _, lines = failed_output(control.run_dir, path, since)
+    excerpt = " | ".join(one_line(line, LINE_CHARS_MAX) for line in lines[-LINES_SHOWN:])
     if not excerpt:
         return problem
-    whose = " of the old and the new process" if _old_one_runs(control, path, since) else ""
+    whose = " of the old and the new process" if old_one_runs(control, path, since) else ""
     return f"{problem}; last output{whose}: {excerpt}"
 
 
-def _old_one_runs(control: ControlConnection, path: str, since: float) -> bool:
+def failed_output(
+    run_dir: str, path: str, since: float, until: float = 0.0
+) -> tuple[str, list[str]]:
+    """Returns the child at or below `path` that failed last, and the lines of that run.
+
+    Without `until`, the failure is so recent that the logger may not have written it yet.
+    """
+    found = marker.read(run_dir) if run_dir and path else None
+    if found is None or not found.log_dir:
+        return path, []
+    try:
+        if until:
+            lines = _lines_of(found.log_dir, path, since, until + LOGGER_SECONDS_MAX)
+        else:
+            lines = _read(found.log_dir, path, since)
+    except OSError:  # unreadable logs must not hide the problem
+        return path, []
+    return _last_failure(lines)
+
+
+def old_one_runs(control: ControlConnection, path: str, since: float) -> bool:
     """With `start_first`, two processes share a log, which does not say who wrote a line."""
     try:
         rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
@@ -59,13 +72,19 @@ def _old_one_runs(control: ControlConnection, path: str, since: float) -> bool:
 def _read(folder: str, path: str, since: float) -> list[LogLine]:
     deadline = time.monotonic() + LOGGER_SECONDS_MAX
     while True:
-        files = log_files.latest_logs(folder, path, FILES_MAX)
-        lines = log_files.last_lines(folder, files, LINES_READ, since)
-        lines = [line for line in lines if is_within(line.path, path)]
+        lines = _lines_of(folder, path, since)
         has_failed = any(line.stream == "report" and _is_failure(line.line) for line in lines)
         if has_failed or time.monotonic() > deadline:
             return lines
         time.sleep(POLL_SECONDS)
+
+
+def _lines_of(folder: str, path: str, since: float, until: float = 0.0) -> list[LogLine]:
+    files = log_files.latest_logs(folder, path, FILES_MAX)
+    # A program that ran before an upgrade may have a `last_lines` without this argument.
+    limit: dict[str, Any] = {"until": until} if until else {}
+    lines = log_files.last_lines(folder, files, LINES_READ, since, **limit)
+    return [line for line in lines if is_within(line.path, path)]
 
 
 def _without_stack(lines: list[str]) -> list[str]:
@@ -75,8 +94,8 @@ def _without_stack(lines: list[str]) -> list[str]:
     return [*takewhile(lambda line: not _begins_stack(line), lines)]
 
 
-def _failed_run(lines: Sequence[LogLine]) -> list[str]:
-    """The output of the last run that ended, without that of the rollback which follows it."""
+def _last_failure(lines: Sequence[LogLine]) -> tuple[str, list[str]]:
+    """The path and output of the last run that ended, without the rollback which follows it."""
     running: dict[str, list[str]] = {}
     ended: dict[str, list[str]] = {}
     failed = last = ""
@@ -89,4 +108,4 @@ def _failed_run(lines: Sequence[LogLine]) -> list[str]:
                 failed = last if ended[last] and _is_failure(line.line) else failed
         elif line.line.strip():
             running.setdefault(line.path, []).append(line.line)
-    return ended.get(failed or last, [])
+    return failed or last, ended.get(failed or last, [])

@@ -44,6 +44,7 @@ from otp.core.requests import (
     Subscribe,
     TerminateChild,
     UpdateCode,
+    UpdateInfo,
 )
 from otp.core.states import (
     is_off_on_purpose,
@@ -86,6 +87,8 @@ class Lifecycle:
     ) -> None:
         self._new_code = new_code
         self._warnings: list[str] = []  # of the last update
+        self.failed: UpdateInfo | None = None
+        """The update that has raised an error. Its `notes` are all those in the message."""
         self._skip_data_check = skip_data_check
         self._control, self._on_change = control, on_change
         self._on_cancel = on_cancel
@@ -102,8 +105,10 @@ class Lifecycle:
         return find(self.rows(), path)
 
     def find_all(self, paths: Sequence[str]) -> list[Selection]:
-        """The targets of all these. Raises OtpError."""
+        """The targets of all these, for a start or a stop. Raises OtpError."""
         rows = self.rows()
+        # The root cannot be started or stopped, so its name can only mean a child with that id.
+        paths = [_namesake(rows, path) or path for path in paths]
         try:
             return find_all(rows, paths)
         except OtpError:
@@ -251,6 +256,8 @@ class Lifecycle:
         if problem := problem_with(paths, rolling=rolling, pause=pause):
             raise OtpError(problem)
         rows = self.rows()
+        for child in filter(None, (_namesake(rows, path) for path in paths)):
+            on_note(f"this restarts the whole tree; `otp restart {child}` restarts only that child")
         targets = _with_stopped(rows, find_all(rows, paths), rolling=rolling)
         left_out = [target.row for target in targets if not _is_taken(rows, target)]
         if len(left_out) == len(targets):
@@ -267,6 +274,8 @@ class Lifecycle:
                 self.restart(*targets)
         except OtpError as error:
             if notes and phrases.DID_NOT_START in str(error):  # the fix may be on disk already
+                if self.failed is not None:
+                    self.failed = replace(self.failed, notes=(*self.failed.notes, *notes))
                 raise OtpError("; ".join((str(error), *notes))) from error
             raise
         for note in (*notes, *self._warnings):
@@ -357,6 +366,7 @@ class Lifecycle:
             end = carry_out(self._control, request, self._seconds, on_event, self._on_cancel)
             self._warnings = [*end.kills, *warnings_of(end)]
             if end.problem:
+                self.failed = replace(end, notes=tuple(self._warnings))
                 problem = "; ".join((end.problem, *self._warnings))
                 failed = end.child if end.state == "failed" else ""
                 raise OtpError(with_last_output(problem, self._control, failed, begun))
@@ -428,6 +438,13 @@ def _is_by_hand(rows: Sequence[ProcessInfo], target: Selection) -> bool:
         return False
     below = [row for row in rows if is_below(row.path, target.row.path)]
     return bool(below) and not any(row.autostart or should_run(row) for row in below)
+
+
+def _namesake(rows: Sequence[ProcessInfo], path: str) -> str:
+    """For the id of the root, returns the path of its child with that id. Otherwise ""."""
+    if path != root_of(rows).path:
+        return ""
+    return next((row.path for row in rows if row.path == f"{path}/{path}"), "")
 
 
 def _supervisor_of(target: Selection) -> str:

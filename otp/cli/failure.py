@@ -1,0 +1,168 @@
+"""Lays out a failure for a terminal. A command imports this only if it writes to one.
+
+The parts are what has failed, the program's own last lines, how things stand, and what to type::
+
+    error: shop/web did not start: exit code 1
+      | ModuleNotFoundError: No module named 'requests'
+    state: everything runs a@dd42af77 again
+    next:  fix the cause, and repeat `otp deploy releases/b`
+    more:  `otp logs shop/web`
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import re
+import shlex
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import TextIO
+
+from otp.cli.command import Attempt, connection_to, paint, prose, tree_lines
+from otp.client.control import view
+from otp.client.control.last_output import failed_output, old_one_runs
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.updates import for_node
+from otp.core.errors import OtpError
+from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
+from otp.core.states import state_name
+from otp.core.terminal import columns_of, width_of
+from otp.core.text import one_line
+
+QUOTED_MAX = 13
+"""So many rows with a program's lines leave room for the rest on a screen of 24 lines."""
+LINE_CHARS_MAX = 300
+INDENTED_MAX = 5
+"""Of more indented lines in a row, the middle ones are left out."""
+_STYLES = {"error": "bad", "warning": "busy", "next": "bold"}
+
+
+@dataclass
+class Failure:
+    """The parts of one failure. `log` is the path of the child whose output says more."""
+
+    what: list[str]
+    label: str = "error"
+    output: list[str] = field(default_factory=list)
+    state: list[str] = field(default_factory=list)
+    next: list[str] = field(default_factory=list)
+    log: str = ""
+    notes: list[str] = field(default_factory=list)
+
+    def lines(
+        self, stream: TextIO, node_options: Sequence[str] = (), quoted_max: int = QUOTED_MAX
+    ) -> list[str]:
+        """Returns the lines of the screen. `node_options` make `otp logs` reach the same node."""
+        logs = f"`otp logs {self.log}`"
+        steps = [step for step in self.next if step != f"see {logs}"]
+        more = [for_node(logs, node_options)] if self.log else []
+        notes = [note for note in self.notes if note not in steps]
+
+        bar = paint(stream)(tree_lines(stream)[2][0], "faint")
+        return [
+            *labelled(self.label, self.what, stream),
+            *(f"  {bar} {line}" for line in excerpt(self.output, quoted_max, columns_of(stream))),
+            *labelled("state", self.state, stream),
+            *labelled("next", steps, stream),
+            *labelled("more", more, stream),
+            *labelled("note", notes, stream),
+        ]
+
+
+def labelled(label: str, texts: Sequence[str], stream: TextIO) -> list[str]:
+    """Wraps each of these sentences once, behind the label."""
+    start = f"{label}:".ljust(len("error:")) + " "
+    lines = []
+    for text in dict.fromkeys(texts):
+        first, *rest = prose(start + one_line(text, None), stream=stream, hanging=len(start))
+        lines += [paint(stream)(start, _STYLES.get(label, "faint")) + first[len(start) :], *rest]
+    return lines
+
+
+def excerpt(output: Sequence[str], rows_max: int, columns: int) -> list[str]:
+    """Returns as many of a program's last lines as fit into these rows, but at least one.
+
+    Node.js and Java print the cause before a long stack, so indented lines are the first to go.
+    """
+
+    def rows(lines: Sequence[str]) -> int:
+        widths = (width_of(f"  | {line}") for line in lines)
+        return sum(math.ceil(width / columns) if columns else 1 for width in widths)
+
+    lines = [*map(_safe, output)]
+    if rows(lines) <= rows_max:
+        return lines
+
+    shown = []
+    for is_indented, group in groupby(lines, lambda line: line.startswith(" ")):
+        run = [*group]
+        if is_indented and len(run) > INDENTED_MAX:
+            left_out = len(run) - INDENTED_MAX + 1
+            run[1 : 1 + left_out] = [f"  [{left_out} more lines]"]
+        shown += run
+
+    shown = shown[-rows_max:]
+    while len(shown) > 1 and rows(shown) > rows_max:
+        del shown[0]
+    return shown
+
+
+def _safe(line: str) -> str:
+    """Makes a program's line safe for a terminal. It keeps its indentation, but no colours."""
+    last_drawn = line.rstrip().rpartition("\r")[2]  # a progress bar writes over itself
+    plain = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", last_drawn).expandtabs(4)
+    printable = "".join(c if c.isprintable() else "?" for c in plain)
+    return printable if len(printable) <= LINE_CHARS_MAX else f"{printable[:LINE_CHARS_MAX]}..."
+
+
+def of_update(info: UpdateInfo, run_dir: str, retry: str, *, is_recent: bool = True) -> Failure:
+    """Explains an update that has a `cause`. `retry` says how to try it again."""
+    failure = Failure([info.cause], state=[*info.outcome], next=[*info.remedies])
+    if info.state != "failed":
+        return failure
+
+    if info.child:
+        until = 0.0 if is_recent else info.ended
+        path, failure.output = failed_output(run_dir, info.child, info.began, until)
+        failure.log = path if failure.output else ""
+    if all(step.startswith("see `") for step in failure.next):
+        failure.next.insert(0, retry)
+
+    if is_recent and info.child:
+        with suppress(OtpError, OSError), connection_to(run_dir) as control:
+            if failure.output and old_one_runs(control, info.child, info.began):
+                failure.notes.append("some of the quoted lines may be from the old process")
+            rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+            for row in () if info.deploy else rows:
+                if row.path == (failure.log or info.child) and not row.pid:
+                    failure.state.append(state_sentence(row))
+    return failure
+
+
+def state_sentence(row: ProcessInfo) -> str:
+    """Says what becomes of a child that has failed."""
+    if state_name(row) == "failed":
+        return "it stays stopped"
+    if state_name(row) in ("starting", "unready", "running"):
+        return "it has just been started again"
+    return f"it is {view.state_text(row, time.time())}"
+
+
+def show(arguments: argparse.Namespace, problems: Sequence[str], remedies: Sequence[str]) -> None:
+    """Prints why this command has failed, with what it has recorded in its `Attempt`."""
+    attempt: Attempt = arguments.attempt
+    retry = f"fix the cause, and repeat `{shlex.join(['otp', *arguments.words])}`"
+    failure = Failure([*problems], next=[retry] if attempt.is_repeatable else [])
+    if (update := attempt.update) is not None and update.cause:
+        failure = of_update(update, attempt.run_dir, retry)
+
+    failure.state += filter(None, [attempt.outcome])
+    if remedies:  # they know more than the advice to try again
+        failure.next = [*remedies, *(step for step in failure.next if step != retry)]
+    failure.notes += attempt.notes
+    print(*failure.lines(sys.stderr, attempt.node_options), sep="\n", file=sys.stderr)
