@@ -39,6 +39,7 @@ from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
 from otp.core.paths import is_in_any
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
+from otp.core.states import recycle_advice
 from otp.telemetry.health import NodeWarning
 
 
@@ -172,7 +173,7 @@ def _without_repeats(warnings: list[NodeWarning]) -> Iterator[str]:
 
 
 def _why(row: ProcessInfo) -> str:
-    return f" ({view.one_line(row.last_exit)})" if row.last_exit else ""
+    return f" ({view.one_line(row.last_exit)}){recycle_advice(row)}" if row.last_exit else ""
 
 
 # ---------------------------------------------------------------- otp stack

@@ -20,7 +20,7 @@ from otp.client.control.status import Status
 from otp.client.control.updates import describe
 from otp.core.paths import is_below
 from otp.core.requests import ProcessInfo
-from otp.core.states import is_down, state_name
+from otp.core.states import is_down, recycle_advice, state_name
 from otp.core.text import one_line
 from otp.telemetry.health import Facts, NodeWarning, noun_for, parts_of
 
@@ -135,6 +135,8 @@ def _of_child(
     else:
         failure.what.append(f"{path}: {view.state_text(row, time.time())}")
 
+    if not warnings and (advice := recycle_advice(row)):
+        failure.next.append(advice.removeprefix("; "))
     has_way_out = any(not step.startswith("see `") for step in failure.next)
     if row.last_exit and not (row.waits or row.dynamic or has_way_out):
         command = "start" if state_name(row) == "failed" else "restart"

@@ -216,7 +216,7 @@ class Restarter:
         yield from self._watch(path, process, options.stable_for or 0.0, lambda: False)
         ready = process.spec.health and process.spec.health.ready
         # Only these probes can ask again. The others wait for a sign that comes once, at the start.
-        if ready and ready.how in ("tcp", "http", "exec"):
+        if ready and ready.how in ("tcp", "http", "exec") and serves(process):
             results: list[str] = []
             probe = PollingProbe(cast(HealthMonitor, process.health), ready, results.append)
             probe.start()
@@ -226,7 +226,7 @@ class Restarter:
                 yield from self._watch(path, process, seconds, lambda: "" in results)
             finally:
                 probe.stop()
-            if "" not in results:
+            if "" not in results and serves(process):
                 problem = f"is not ready {seconds:g} s after its `reload_signal`: {probe.problem}"
                 raise self._progress.failure_of(path, problem)
         self._update.next_pause = options.pause or 0.0
@@ -240,6 +240,8 @@ class Restarter:
         if not serves(process):
             self._update.check_may_start(path)
             why = self._supervisors.child(path).last_exit or "killed"
+            if why == "normal: recycled":  # its next process is a fresh one anyway
+                return
             raise self._progress.failure_of(path, f"exited after its `reload_signal`: {why}")
 
     def _check_programs(self, path: Path, inner: RunningSupervisor) -> Steps[None]:

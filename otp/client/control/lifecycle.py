@@ -227,7 +227,8 @@ class Lifecycle:
             return []
         paths = {f"{target.row.path.rpartition('/')[0]}/{id}" for id in needed}
         rows = (row for row in self.rows() if row.path in paths)
-        return [row.path for row in rows if state_name(row) not in ("running", "finished")]
+        present = ("running", "recycling", "finished")
+        return [row.path for row in rows if state_name(row) not in present]
 
     def change(self, name: str, target: Selection) -> str:
         """Carries out "restart", "stop" or "start". Returns the result as text. Raises OtpError."""
@@ -535,6 +536,9 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
         below = not path or is_within(row.path, path)
         remaining = STABLE_SECONDS
         if is_off_on_purpose(row):
+            continue
+        # A child with `recycle` has completed a run. The present one may always be too young.
+        if row.last_exit == "normal: recycled" and row.status in ("running", "recycling"):
             continue
         if row.type == "supervisor":
             if row.state == "running" or not (below or is_below(path, row.path)):

@@ -177,11 +177,20 @@ def require_known_fields(
             unknown.add("fork")
     if has_singleton(tree) and "singleton" not in msgspec.msgpack.decode(sent):
         unknown.add("singleton")
-    unknown.discard("group")  # a node leaves it out unless it is set
+    unknown -= {"group", "recycle"}  # a node leaves them out unless they are set
+    if would_ignore_recycle(control, tree):
+        unknown.add("recycle")
     if uses_update_group(tree) and not declared_by(control, as_started=False)[0].has_update_groups:
         unknown.add("update.group")
     if unknown:
         raise OtpError(f"the node would ignore {', '.join(sorted(unknown))}: {OLDER_NODE}")
+
+
+def would_ignore_recycle(control: ControlConnection, tree: WireSupervisor) -> bool:
+    """Returns whether a child of this tree has `recycle`, and the node does not know that field."""
+    if not any(getattr(spec, "recycle", None) is True for _, spec, _ in walk(tree)):
+        return False
+    return not declared_by(control, as_started=False)[0].has_recycle
 
 
 def unknown_fields(tree: WireSupervisor, sent: msgspec.Raw) -> list[str]:

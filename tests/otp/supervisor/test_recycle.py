@@ -3,19 +3,26 @@
 import logging
 import pickle
 import time
+from contextlib import closing
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 import otp
+from otp.alerts.process import problems_of
+from otp.cli.main import main
+from otp.client.control.status import status
+from otp.client.control_connection import ControlConnection
 from otp.client.report_logging import level
 from otp.core import requests
 from otp.core.messages import NORMAL, SHUTDOWN
 from otp.core.states import is_down, recycle_advice
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
 from otp.spec import diff, encode
+from otp.spec.groups import Running, outdated
 from otp.supervisor import events as e
+from otp.testing import eventually
 from tests.otp.supervisor.exiting import exits, findings, start
 from tests.otp.supervisor.scripted import Scripted
 from tests.otp.updates.simulated_node import CRASH
@@ -88,6 +95,12 @@ def test_planned_exits_bring_no_pause_no_finding_and_no_restart_of_a_sibling(sta
     assert findings(node) == ([], [], [])
     row = row_of(node)
     assert (row.status, row.restarts, row.last_exit) == ("running", 0, "normal: recycled")
+
+
+def test_a_sibling_is_not_reported_as_outdated():
+    children = (Running(OTHER, "other", began=1), Running(WORKER, "web", began=3, previous=2))
+    group = Running(WireSupervisor("shop", strategy="one_for_all"), "", children=children)
+    assert not [*outdated(group)]
 
 
 def test_replicas_recycle_too(start):
@@ -178,3 +191,16 @@ def test_a_supervisor_that_gave_up_names_the_field(start):
     exits(node, NORMAL, every=2, times=4, address="app/web")
     (note,) = (one for one in findings(node).notes if one.kind == "gave_up")
     assert "`recycle: true`" in note.text
+
+
+@pytest.mark.long
+def test_the_alert_and_the_status_name_the_field(otp_start, capsys):
+    web = otp.ChildSpec("web", command=["true"], backoff={"initial": "1h", "max": "1h"})
+    node = otp_start(otp.Supervisor("shop", [web], max_restarts=9))
+    eventually(lambda: any(row.next_start for row in node.processes()))
+
+    with closing(ControlConnection.of(node.run_dir)) as control:
+        (line,) = problems_of(status(control, [], jobs=True, strict=True)).values()
+    assert "`recycle: true`" in line
+    assert main(["status", "--run-dir", node.run_dir]) == 3
+    assert "`recycle: true`" in capsys.readouterr().out
