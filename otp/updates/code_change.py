@@ -228,9 +228,8 @@ class CodeChange:
                 return
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or above.child(process.spec.id).is_recurring
-            may_finish |= (
-                getattr(process.spec, "recycle", None) is True
-            )  # older nodes load this too
+            # An older node may load this file, and its specs lack the field.
+            may_finish |= getattr(process.spec, "recycle", None) is True
             # A rebuilt child is starting. Even a normal exit fails, unless it is meant to finish.
             if self._rebuilding and is_in_any(process.address, [self._rebuilding]):
                 if has_failed or not may_finish:  # the old spec starts next, with the old code
