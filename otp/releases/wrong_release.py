@@ -150,7 +150,10 @@ def check_processes(children: Iterable[NewChild], folders: ReleaseFolders) -> Fi
             if child.spec.kind != "program" and (pid == child.pids[0] or process.is_fork):
                 worker_folders.add(process.cwd)
             checks_cwd = process.cwd not in worker_folders
-            if problem := next(_problems(process, child.spec, folders, checks_cwd=checks_cwd), ""):
+            problems = _problems(
+                process, child.spec, folders, checks_cwd=checks_cwd, is_main=pid == child.pids[0]
+            )
+            if problem := next(problems, ""):
                 return Findings(f"{child.path} {problem}")
         for folder in sorted(worker_folders - _intended_paths(child.spec)):
             if folders.counterpart(folder):
@@ -177,7 +180,7 @@ def _intended_paths(spec: WireChild) -> set[str]:
 
 
 def _problems(
-    process: _Process, spec: WireChild, folders: ReleaseFolders, *, checks_cwd: bool
+    process: _Process, spec: WireChild, folders: ReleaseFolders, *, checks_cwd: bool, is_main: bool
 ) -> Iterator[str]:
     intended = _intended_paths(spec)
     is_fork = process.is_fork
@@ -190,8 +193,12 @@ def _problems(
         paths.append(process.executable)
     for path in paths:
         if path not in intended and (counterpart := folders.counterpart(path)):
-            advice = f"use relative paths in its scripts and settings, since {folders.link}"
-            yield f"runs from {path} instead of {counterpart}; {advice} moves only after the trial"
+            advice = "use relative paths in its scripts and settings"
+            # A worker of php-fpm enters the folder of the script that a request names.
+            if path == process.cwd and not is_main:
+                advice += ", and in those of any web server that passes requests to it"
+            why = f"{folders.link} moves only after the trial"
+            yield f"runs from {path} instead of {counterpart}; {advice}, since {why}"
     python = "" if is_fork else _venv_python(process)
     if python:
         yield from _venv_problems(process, python, script, folders, is_intended=python in intended)

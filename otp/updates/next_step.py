@@ -1,4 +1,4 @@
-"""Chooses the last line of a deploy or rollback that leaves a child down: one command.
+"""Chooses the last line of a deploy or rollback that leaves a child down: the next command.
 
 Whoever follows these lines must get somewhere, so a release that has just failed is never advised.
 `tests/going_back/` follows them.
@@ -25,6 +25,8 @@ from otp.updates.update import Update
 
 RECOVERED_SECONDS = 10.0
 """A child in a crash loop has processes too, so one that is younger than this proves nothing."""
+ANSWER_SECONDS = 1.0
+"""How long the advice waits for the result of a `liveness` check that is due."""
 
 
 class NextStep:
@@ -56,18 +58,68 @@ class NextStep:
             lambda: is_starting(self._supervisors.root), START_SECONDS_MAX, can_cancel=False
         )
 
+    def await_probe(self) -> Steps[None]:
+        """After an undo, waits for one `liveness` check of the restored program, if that matters.
+
+        Earlier results prove nothing: a cache may have hidden that the link has moved, or the
+        process on trial may have answered at a shared socket.
+        """
+        address = self._link_suspect()
+        spec = self._supervisors.child(address).spec if address else None
+        if not (isinstance(spec, WireChild) and spec.health and spec.health.liveness):
+            return
+        yield from self._update.poll(
+            lambda: _liveness_doubt(self._supervisors.child(address)),
+            spec.health.liveness.interval + ANSWER_SECONDS,
+            can_cancel=False,
+        )
+
     def text(self, *, has_failed: bool) -> str:
         """Returns "" if the tree serves. An update that `has_failed` has kept the old release."""
         root = self._supervisors.root
         if root is None or root.is_stopping:
             return ""
         return (
-            (self._past_outage() if has_failed else "")
+            ((self._past_link() or self._past_outage()) if has_failed else "")
             or stopped_blocker(root, self._releases.link)
             or self._past_migration(has_failed=has_failed)
             or self._past_release(has_failed=has_failed)
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
             or _past_give_up(root)
+        )
+
+    def _link_suspect(self) -> str:
+        """Returns the address of the program whose probe has kept the link from moving, if any."""
+        table = self._releases.table
+        if self._update.kind == "rollback":
+            moves_link = not table.is_mixed
+        else:
+            moves_link = self.folder not in ("", table.current.code.folder)
+        if not (self._releases.link and moves_link):
+            return ""
+
+        address = self._update.current_child.partition("/")[2]
+        has_failed = _is_probe_failure(self._update.trial.crash, self._supervisors.child(address))
+        return address if has_failed and address in self._stops() else ""
+
+    def _past_link(self) -> str:
+        """Names the release link if a program runs, but fails its probe with both releases.
+
+        A server that reads its code through the link, as php-fpm may, answers with the outgoing
+        release even during the trial. An outage looks the same, but the same steps get past it.
+        """
+        address = self._link_suspect()
+        # A new release must never get past its trial by stopping a child that serves.
+        if not (address and _fails_probe(self._supervisors.child(address))):
+            return ""
+
+        stop = self._stops()[address]
+        return (
+            f"{self._update.current_child} fails its probe with both releases; if a setting such "
+            f"as nginx's `root` names {self._releases.link}, the trial has tested the running "
+            "release, since that link moves last; in that case, or if the cause is elsewhere, use "
+            f"`{self._stop_command(stop)}`, repeat the {self._update.kind}, and use "
+            f"`otp start {self._supervisors.tree.id}/{stop}`"
         )
 
     def _past_outage(self) -> str:
@@ -88,12 +140,7 @@ class NextStep:
 
     def _without(self, path: str) -> str:
         """Returns the command that leaves a child out, or "" if the release has no other."""
-        tree = self._supervisors.tree
-        stops = {
-            at: at.rpartition("/")[0] if is_one_child(above) else at
-            for at, spec, above in walk(tree)
-            if isinstance(spec, WireChild) and self._releases.includes(spec) and not is_job(spec)
-        }
+        stops = self._stops()
         address = path.partition("/")[2]
         stop = stops.get(address, address)
         stops_some_code = any(is_within(at, stop) for at in stops)
@@ -101,6 +148,18 @@ class NextStep:
         # The stop must take a child of the release out, and leave another one to update.
         if not (stops_some_code and leaves_some_code):
             return ""
+        return self._stop_command(stop)
+
+    def _stops(self) -> dict[str, str]:
+        """Returns the address at which to stop each lasting child of the release."""
+        return {
+            at: at.rpartition("/")[0] if is_one_child(above) else at
+            for at, spec, above in walk(self._supervisors.tree)
+            if isinstance(spec, WireChild) and self._releases.includes(spec) and not is_job(spec)
+        }
+
+    def _stop_command(self, stop: str) -> str:
+        tree = self._supervisors.tree
         # Anywhere else, it would return at the next restart of a sibling or of its supervisor.
         stays = tree.strategy == "one_for_one" and "/" not in stop
         return f"otp stop {tree.id}/{stop}{'' if stays else ' --keep'}"
@@ -187,6 +246,34 @@ def _past_give_up(root: RunningSupervisor) -> str:
         if path in paths and child.spec and child.is_enabled and not child.is_active:
             return f"{path} has given up, and stays down until `otp start {path}`"
     return ""
+
+
+def _is_probe_failure(reason: str, child: Child) -> bool:
+    """Whether the reason of an exit names a probe that tests the answers of a program."""
+    spec = child.spec
+    if not (isinstance(spec, WireChild) and spec.kind == "program" and spec.health):
+        return False
+    probes = {"liveness probe failed": spec.health.liveness, "not ready after": spec.health.ready}
+    return any(
+        words in reason and probe is not None and probe.how in ("http", "exec")
+        for words, probe in probes.items()
+    )
+
+
+def _liveness_doubt(child: Child) -> str:
+    """Returns why the `liveness` probe does not vouch for its process, or "" without a process."""
+    process = child.process
+    return process.health.liveness_doubt if process and process.health else ""
+
+
+def _fails_probe(child: Child) -> bool:
+    """Whether it has failed its latest check, or was killed for that and has not passed since."""
+    doubt = _liveness_doubt(child)
+    if child.process and serves(child.process) and not doubt:
+        return False
+    has_crashed = child.crashes > 0 or child.has_failed_start
+    was_killed = has_crashed and _is_probe_failure(child.last_exit, child)
+    return was_killed or doubt.startswith("is failing")
 
 
 def _is_down(child: Child) -> bool:

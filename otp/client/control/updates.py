@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import time
 from collections.abc import Callable, Sequence
@@ -218,9 +219,9 @@ def next_step_of(end: UpdateInfo, node_options: Sequence[str]) -> list[str]:
 
 
 def for_node(text: str, node_options: Sequence[str]) -> str:
-    """Adds the options to the command in a text, which the node has written without them."""
-    before, tick, after = text.rpartition("`")
-    return " ".join([before, *map(shlex.quote, node_options)]) + tick + after
+    """Adds the options to each command in a text, which the node has written without them."""
+    options = [*map(shlex.quote, node_options)]
+    return re.sub(r"`otp [^`]*(?=`)", lambda command: " ".join([command[0], *options]), text)
 
 
 def _progress(info: UpdateInfo) -> str:

@@ -55,6 +55,11 @@ def test_a_process_in_another_release_is_found(top, script):
     assert f"web runs from {top}/1" in problem_of(top, script)
 
 
+def test_a_worker_in_another_release_may_have_been_sent_there_by_a_web_server(top):
+    assert "web server" in problem_of(top, f"(cd ../current; {WAIT}); true")
+    assert "web server" not in problem_of(top, f"cd ../current; {WAIT}")
+
+
 @pytest.mark.parametrize(
     ("script", "cwd"),
     [
