@@ -9,7 +9,7 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, redirect_stdout
+from contextlib import AbstractContextManager, contextmanager, redirect_stdout
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -79,8 +79,13 @@ def plain_nginx(url: str, folder: Path) -> Iterator[str]:
     """Runs nginx in front of a site, with all settings as they are. Returns its address."""
     port = ports_in_a_row(1)
     server = f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass {url}; }} }}"
-    with _running("nginx", _nginx(folder, server), folder, port):
+    with nginx_with(server, folder, port):
         yield f"http://127.0.0.1:{port}"
+
+
+def nginx_with(server: str, folder: Path, port: int) -> AbstractContextManager[None]:
+    """Runs nginx with this `server` block, which listens on `port`."""
+    return _running("nginx", _nginx(folder, server), folder, port)
 
 
 def _nginx(folder: Path, servers: str) -> list[str]:
