@@ -52,6 +52,7 @@ def _import(arguments: argparse.Namespace) -> int:
     except RecursionError:
         raise OtpError(f"{file}: it is nested too deeply") from None
     _name(imported.root, _folder(file))
+    _warn_of_shared_id(imported)
     imported.root.comments += SLOW_FAILURES
     yaml = to_yaml(imported.root)
     problems = _problems(yaml, imported.examples)
@@ -119,6 +120,18 @@ def _name(root: Block, folder: str) -> None:
     if root.fields["id"] in FORMATS and name and not f"{folder}/".startswith("/etc/"):
         root.fields["id"] = name
     root.fields["node"] = {"name": root.fields["id"], **root.fields.get("node", {})}
+
+
+def _warn_of_shared_id(imported: Imported) -> None:
+    """Commands take such an id for the root. The tree gets no comment: scripts may compare it."""
+    name = imported.root.fields["id"]
+    children = imported.root.children or ()
+    if any(child.fields["id"] == name and not child.commented_out for child in children):
+        imported.warn(
+            name,
+            f"is the id of both the root and a child, so `otp restart {name}` restarts everything; "
+            f"call the child {name}/{name}, or change the root's `id`",
+        )
 
 
 def _env_file(file: str) -> dict[str, str] | None:

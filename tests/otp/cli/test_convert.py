@@ -41,6 +41,21 @@ def test_a_tree_and_its_node_have_the_name_of_the_folder(
     assert (tree.id, tree.node.name) == (name, name)
 
 
+def test_a_child_with_the_id_of_the_root_gets_a_warning_but_no_comment(
+    otp_main: Command, project: Path
+) -> None:
+    for folder in ("gitea", "forge"):
+        (project / folder).mkdir()
+        (project / folder / "Procfile").write_text("db: x\ngitea: y\n")
+    clash = otp_main("import", "gitea/Procfile")
+    plain = otp_main("import", "forge/Procfile")
+
+    assert clash.returncode == 0
+    assert "`otp restart gitea`" in clash.stderr and "gitea/gitea" in clash.stderr
+    assert "gitea/gitea" not in plain.stderr
+    assert clash.stdout == plain.stdout.replace("forge", "gitea")
+
+
 def test_supervisord_conf_with_include(otp_main: Command, project: Path) -> None:
     (project / "more").mkdir()
     (project / "more" / "b.conf").write_text("[program:b]\ncommand=b\n")
