@@ -60,7 +60,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
 	test-compat test-previous test-kubernetes test-changed release-check record-release mutants \
-	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
+	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references screens texts bench simulate chaos clean
 
 # At most 15 targets, so that a newcomer finds the right one. docs/running-tests.md lists the others.
 help:
@@ -278,6 +278,9 @@ docs: .venv/.installed-docs
 references:
 	@test -e $(READY) || $(MAKE) --no-print-directory $(READY)
 	$(BIN)/python -m docs.references
+
+screens: $(READY)
+	RENEW_SCREENS=1 $(PYTEST) tests/otp/cli/test_screens.py
 
 # Texts are listed in the order of these paths: first what members read, then results, then the rest.
 texts: $(READY)

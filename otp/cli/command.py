@@ -37,8 +37,6 @@ OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
 """Exit codes. USAGE: wrong arguments, or an error in the file. CHANGES: `otp diff` shows some."""
 DOWN = 3
 """The exit code of `otp status`, as of other supervisors, if something does not run."""
-EXPLAINED = ("deploy", "rollback", "reload", "restart", "start", "run")
-"""The commands whose failures have the layout of `failure` on a terminal."""
 UNCHANGED = "nothing was changed"
 PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
 
@@ -61,14 +59,12 @@ class Attempt(msgspec.Struct):
     """How far a command has come, so that a terminal can explain its failure: see `failure`.
 
     `update` is the step that has failed, and `outcome` says how things stand if it fails now.
-    `is_repeatable`: the command may work once the user has changed their files.
     """
 
     run_dir: str = ""
     node_options: Sequence[str] = ()
     update: UpdateInfo | None = None
     outcome: str = ""
-    is_repeatable: bool = False
     notes: Sequence[str] = ()
 
     def record(self, path: str, cause: str, began: float) -> None:
@@ -88,6 +84,15 @@ class Attempt(msgspec.Struct):
             raise
 
 
+class Failed(Exception):
+    """Ends a command with this exit code. `remedies` say what to type."""
+
+    def __init__(self, error: OtpError, remedies: Sequence[str], code: int = FAILURE) -> None:
+        self.error = error
+        self.remedies = remedies
+        self.code = code
+
+
 class UsageError(Exception):
     """The arguments contradict each other."""
 
@@ -100,27 +105,6 @@ def complain(code: int, *problems: str) -> int:
     for problem in problems:
         print(*prose(view.one_line(problem, None), stream=sys.stderr), sep="\n", file=sys.stderr)
     return code
-
-
-def fail(
-    arguments: argparse.Namespace,
-    code: int,
-    *problems: str,
-    remedies: Sequence[str] = (),
-    has_name: bool = True,
-) -> int:
-    """Like `complain`, for the failure of the command itself.
-
-    In a pipe, the command's name begins each of the `remedies`, and each problem if it `has_name`.
-    """
-    if arguments.command in EXPLAINED and sys.stderr.isatty():
-        from otp.cli import failure
-
-        failure.show(arguments, problems, remedies)
-        return code
-    name = f"otp {arguments.command}: "
-    lines = [name + problem if has_name else problem for problem in problems]
-    return complain(code, *lines, *(name + remedy for remedy in remedies))
 
 
 def prose(*lines: str, stream: TextIO | None = None, hanging: int = 2) -> list[str]:

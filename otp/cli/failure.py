@@ -28,7 +28,7 @@ from otp.client.control import view
 from otp.client.control.last_output import failed_output, old_one_runs
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.updates import for_node
-from otp.core.errors import OtpError
+from otp.core.errors import OtpError, SpecError
 from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import state_name
 from otp.core.terminal import columns_of, width_of
@@ -139,7 +139,7 @@ def of_update(info: UpdateInfo, run_dir: str, retry: str, *, is_recent: bool = T
                 failure.notes.append("some of the quoted lines may be from the old process")
             rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
             for row in () if info.deploy else rows:
-                if row.path == (failure.log or info.child) and not row.pid:
+                if row.path == (failure.log or info.child) and state_name(row) != "running":
                     failure.state.append(state_sentence(row))
     return failure
 
@@ -153,13 +153,18 @@ def state_sentence(row: ProcessInfo) -> str:
     return f"it is {view.state_text(row, time.time())}"
 
 
-def show(arguments: argparse.Namespace, problems: Sequence[str], remedies: Sequence[str]) -> None:
+def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequence[str]) -> None:
     """Prints why this command has failed, with what it has recorded in its `Attempt`."""
     attempt: Attempt = arguments.attempt
     retry = f"fix the cause, and repeat `{shlex.join(['otp', *arguments.words])}`"
-    failure = Failure([*problems], next=[retry] if attempt.is_repeatable else [])
-    if (update := attempt.update) is not None and update.cause:
-        failure = of_update(update, attempt.run_dir, retry)
+    if isinstance(error, SpecError):
+        failure = Failure([*map(str, error.problems)], next=[retry])
+    elif attempt.update is not None and attempt.update.cause:
+        failure = of_update(attempt.update, attempt.run_dir, retry)
+    else:  # also the text of an older node, which is only wrapped
+        failure = Failure([str(error).removesuffix(f"; {attempt.outcome}")])
+        if attempt.outcome and arguments.command != "rollback" and "`otp " not in str(error):
+            failure.next.append(retry)
 
     failure.state += filter(None, [attempt.outcome])
     if remedies:  # they know more than the advice to try again

@@ -52,6 +52,7 @@ def lines(found: Status, facts: Facts, run_dir: str, node_options: Sequence[str]
     failures += [
         _of_update(one, found, parts, run_dir) for one in found.warnings if _is_update(one)
     ]
+    failures.sort(key=lambda failure: not failure.output)  # causes come before their effects
     screen += _entries(failures, sys.stdout, node_options)
 
     rest = prose(*(describe(info, found.at) for info in found.updates if not info.has_ended))

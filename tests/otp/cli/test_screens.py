@@ -1,0 +1,219 @@
+"""Whole screens of failures at 80 columns. `make screens` renews the files in `screens/`."""
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from otp.testing import eventually
+from tests.otp.programs import SECONDS_MAX, environ, run_otp
+from tests.support.terminal import on_terminal, too_wide
+
+SCREENS = Path(__file__).with_name("screens")
+SERVES = "echo up; exec sleep 600\n"
+TRACEBACK = """\
+cat >&2 <<'END'
+Traceback (most recent call last):
+  File "app.py", line 1, in <module>
+    import requests
+ModuleNotFoundError: No module named 'requests'
+END
+exit 1
+"""
+WEB = "{id: web, command: [sh, web.sh], ready: {log: up}"
+RELEASES = "production: true\nnode: {release: current}"
+SLOW_RETRIES = "production: true\nmax_restarts: 99\nbackoff: {initial: 10m, max: 10m}"
+VARYING = {
+    r"@[0-9a-f]{8}": "@12345678",
+    r"restarting in [\d.]+ s": "restarting in 600 s",
+    r"failed \w+ ago": "failed 1s ago",
+    r"^shop \d+$": "shop 4242",
+}
+
+
+class Shop:
+    def __init__(self, folder):
+        self.folder = folder
+
+    def write(self, name, text):
+        file = self.folder / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+    def tree(self, *children, options="production: true"):
+        lines = ["id: shop", options, "update: {stable_for: 0.1s}", "children:"]
+        self.write("supervisors.yaml", "\n".join([*lines, *(f"- {one}" for one in children)]))
+
+    def releases(self, a, b, *before):
+        self.write("releases/a/web.sh", a)
+        self.write("releases/b/web.sh", b)
+        (self.folder / "current").symlink_to("releases/a")
+        self.tree(*before, WEB + ", cwd: current}", options=RELEASES)
+
+    def piped(self, *words):
+        return run_otp(*words, cwd=self.folder)
+
+    def start(self):
+        done = self.piped("run", "-d")
+        assert done.returncode == 0, done.stderr
+
+    def wait_for(self, text, count=1):
+        eventually(lambda: self.piped("status").stdout.count(text) == count, within=SECONDS_MAX)
+
+    def screen(self, *words, **options):
+        options.setdefault("env", environ() | {"PYTHONIOENCODING": "utf-8"})
+        command = [sys.executable, "-m", "otp", *words]
+        code, lines = on_terminal(command, 80, cwd=self.folder, **options)
+        # A busy machine adds lines that say what a slow command is waiting for.
+        return code, [line for line in lines if not re.search(r": updating, | is still ", line)]
+
+    def shows(self, name, *words):
+        code, lines = self.screen(*words)
+        assert not too_wide(lines, 80)
+        assert len(lines) < 24
+        text = "\n".join([f"$ otp {' '.join(words)}", *lines, f"(exit code {code})", ""])
+        for pattern, same in VARYING.items():
+            text = re.sub(pattern, same, text, flags=re.MULTILINE)
+
+        file = SCREENS / f"{name}.txt"
+        if os.environ.get("RENEW_SCREENS"):
+            file.write_text(text, encoding="utf-8")
+        assert text == file.read_text(encoding="utf-8"), "if this is right, run `make screens`"
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch, short_runs_dir):
+    monkeypatch.setenv("OTP_RUNS_DIR", short_runs_dir)
+    shop = Shop(tmp_path / "shop")
+    yield shop
+    shop.piped("stop")
+
+
+@pytest.fixture
+def short_runs_dir():
+    """On a disk, or the start would warn that the logs are in memory."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+        yield f"{folder}/runs"
+
+
+def test_a_failed_deploy_shows_its_cause_and_so_does_the_status(shop):
+    shop.releases(SERVES, TRACEBACK)
+    shop.start()
+
+    shop.shows("deploy", "deploy", "releases/b")
+    shop.shows("status-after-deploy", "status")
+    assert "ModuleNotFoundError" not in shop.piped("status").stdout
+
+
+@pytest.mark.long
+def test_notes_come_last_on_a_terminal_and_first_in_a_pipe(shop):
+    shop.releases(SERVES, TRACEBACK, "{id: migrate, command: ['true'], cwd: current, ready: exit}")
+    shop.start()
+
+    shop.shows("deploy-after-migration", "deploy", "releases/b")
+
+    first, *_, last = shop.piped("deploy", "releases/b").stderr.splitlines()
+    assert first.startswith("otp deploy: shop/migrate has run for b@")
+    assert last.startswith("otp deploy: shop/web did not start: exit code 1; everything runs a@")
+    assert last.endswith("import requests | ModuleNotFoundError: No module named 'requests'")
+
+
+@pytest.mark.long
+def test_a_failed_rollback(shop):
+    shop.releases(f"cat ../../old.key || exit 1\n{SERVES}", SERVES)
+    shop.write("old.key", "")
+    shop.start()
+    assert shop.piped("deploy", "releases/b").returncode == 0
+    shop.write("releases/a/web.sh", "echo 'cannot read old.key' >&2; exit 1")
+
+    shop.shows("rollback", "rollback")
+
+
+@pytest.mark.long
+def test_failed_reloads(shop):
+    shop.write("web.sh", SERVES)
+    shop.write("new.sh", """echo 'unknown directive "lisen" in web.conf:2' >&2; exit 1""")
+    shop.tree(WEB + "}")
+    shop.start()
+
+    shop.tree(WEB.replace("web.sh", "new.sh") + "}")
+    shop.shows("reload", "reload", "supervisors.yaml")
+    shop.tree(WEB + ", restrat: permanent}")
+    shop.shows("reload-with-typo", "reload", "supervisors.yaml")
+    shop.shows("reload-of-a-program", "reload", "web")
+
+
+@pytest.mark.long
+def test_a_failed_restart_and_start(shop):
+    shop.write("web.sh", SERVES)
+    shop.tree(WEB + "}", options="")
+    shop.start()
+    shop.write("web.sh", "echo 'bind: address already in use' >&2; exit 98")
+
+    shop.shows("restart", "restart", "web")
+    shop.shows("start", "start", "web")
+
+
+@pytest.mark.long
+def test_a_node_that_does_not_start(shop):
+    shop.write("web.sh", TRACEBACK)
+    shop.tree(WEB + "}", options="")
+
+    shop.shows("run", "run", "-d")
+
+    assert "ModuleNotFoundError" in shop.piped("logs", "shop/web", "--name", "shop").stdout
+
+
+@pytest.mark.long
+def test_a_node_that_starts_without_a_child_says_why(shop):
+    shop.write("web.sh", TRACEBACK)
+    shop.tree(WEB + "}", options=SLOW_RETRIES)
+
+    code, lines = shop.screen("run", "-d")
+
+    assert code == 0
+    assert "  │ ModuleNotFoundError: No module named 'requests'" in lines
+
+
+@pytest.mark.long
+def test_replicas_in_a_crash_loop_share_an_entry(shop):
+    shop.write("web.sh", SERVES)
+    shop.write("job.sh", "printf '\\033[31mconnection refused\\033[0m\\a\\n' >&2; exit 1")
+    shop.tree(WEB + "}", "{id: job, command: [sh, job.sh], replicas: 3}", options=SLOW_RETRIES)
+    shop.start()
+    assert shop.piped("stop", "web").returncode == 0
+    shop.wait_for("2 crashes in a row", 3)
+
+    shop.shows("status-of-a-crash-loop", "status")
+
+
+@pytest.mark.long
+def test_each_stream_is_judged_by_itself_and_plain_terminals_get_ascii(shop, tmp_path):
+    shop.releases(SERVES, TRACEBACK)
+    shop.start()
+
+    with (tmp_path / "errors").open("w") as errors:
+        assert shop.screen("deploy", "releases/b", stderr=errors) == (1, [])
+    (line,) = (tmp_path / "errors").read_text().splitlines()
+    assert line.startswith("otp deploy: shop/web did not start")
+
+    in_ascii = environ() | {"PYTHONIOENCODING": "ascii"}
+    _, lines = shop.screen("deploy", "releases/b", stdout=subprocess.DEVNULL, env=in_ascii)
+    assert "  | ModuleNotFoundError: No module named 'requests'" in lines
+
+
+@pytest.mark.long
+def test_a_child_with_the_id_of_the_root(shop):
+    shop.tree("{id: db, command: [sleep, '600']}", "{id: shop, command: [sleep, '600']}")
+    assert "shop/shop" in shop.piped("check").stderr
+    shop.start()
+
+    assert shop.piped("stop", "shop").stdout == "shop/shop: stopped\n"
+    assert shop.piped("start", "shop").stdout.startswith("shop/shop: started")
+    restarted = shop.piped("restart", "shop")
+    assert "shop/db: started" in restarted.stdout
+    assert "`otp restart shop/shop`" in restarted.stderr
