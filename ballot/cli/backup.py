@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from ballot.cli.command_line import LINUX_PLATFORMS, ConsoleError, needs_linux, say
+from ballot.cli.command_line import LINUX_PLATFORMS, ConsoleError, needs_linux, tell
 from ballot.cli.node import add_config_option
 from ballot.cluster.embedded import running_clusters, with_home
 from ballot.cluster.node import SERVER_FILE
@@ -46,12 +46,12 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 def _run(arguments: argparse.Namespace) -> int:
     file = arguments.file
     if arguments.check:
-        say(f"{file} is an intact backup from {time_text(check(file), '')}")
+        tell(f"{file} is an intact backup from {time_text(check(file), '')}")
     elif sys.platform not in LINUX_PLATFORMS:
         return needs_linux("backup")
     else:
         at = back_up(_config(arguments.dir, arguments.config), file)
-        say(f"{file} now holds the backup from {time_text(at, '')}; copy it to another computer")
+        tell(f"{file} now holds the backup from {time_text(at, '')}; copy it to another computer")
     return 0
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from ballot.cli.command_line import positive_number, say
+from ballot.cli.command_line import positive_number, tell
 from ballot.cluster import embedded, sites
 from ballot.cluster.embedded import Cluster, running_clusters
 from ballot.cluster.node import CONFIG, ClusterError
@@ -158,17 +158,17 @@ def _cluster(arguments: argparse.Namespace) -> int:
         other_ports=arguments.other_ports and not keeps_ports,
     ) as cluster:
         if notice := cluster.power_cut.notice:  # scripts read the lines of the standard output
-            say(f"ballot: {notice}", sys.stderr)
+            tell(f"ballot: {notice}", sys.stderr)
         print(f"{len(cluster.nodes)} nodes are ready")
         if arguments.dir is None:
-            say("Ctrl-C stops them and deletes their elections, so save any results first")
+            tell("Ctrl-C stops them and deletes their elections, so save any results first")
         else:
-            say(f"Ctrl-C stops them; their elections are kept in {arguments.dir}")
+            tell(f"Ctrl-C stops them; their elections are kept in {arguments.dir}")
         choose = ""
         if arguments.run_dir is not None or len(running_clusters()) > 1:
             # The other commands, and what they print as the next one, then need no `--run-dir`.
             choose = f"export {CONFIG}={quote(str(cluster.run_dir / f'{cluster.nodes[0]}.yaml'))}; "
-        say(
+        tell(
             f"next, in another terminal: {choose}ballot create FILE (`ballot create --help` shows "
             "an example file)"
         )
@@ -184,14 +184,14 @@ def _cluster(arguments: argparse.Namespace) -> int:
 def _print_sites(cluster: Cluster) -> None:
     """Waits for the web sites, and prints their addresses."""
     if not cluster.sites.urls:
-        say(f"to run the websites, install the `web` extra: {install_command('web')}")
+        tell(f"to run the websites, install the `web` extra: {install_command('web')}")
         return
     cluster.sites.join()
     print("web sites, one for each community:")
     for name, url in cluster.sites.urls.items():
         public = f", at {at}" if (at := cluster.public_urls.get(name)) else ""
-        say(f"  {name} {cluster.sites.problems.get(name, url + public)}")
-    say("to hold a vote in a browser: ballot officer NAME")
+        tell(f"  {name} {cluster.sites.problems.get(name, url + public)}")
+    tell("to hold a vote in a browser: ballot officer NAME")
 
 
 def _handle_signals() -> None:

@@ -192,7 +192,7 @@ def wrapped(text: str, stream: TextIO) -> str:
     return wrap_text(text, stream)
 
 
-def say(text: str, stream: TextIO | None = None) -> None:
+def tell(text: str, stream: TextIO | None = None) -> None:
     """Prints our own sentences, by default to standard output."""
     print(wrapped(text, stream or sys.stdout), file=stream, flush=True)
 
@@ -206,7 +206,7 @@ def _discard_output() -> None:
 
 def _fail(error: object, code: int) -> int:
     text = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
-    say(f"ballot: {text}", sys.stderr)
+    tell(f"ballot: {text}", sys.stderr)
     return code
 
 

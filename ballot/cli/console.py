@@ -21,7 +21,7 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
-from ballot.cli.command_line import ConsoleError, later_version, say, stderr_joins_stdout, wrapped
+from ballot.cli.command_line import ConsoleError, later_version, stderr_joins_stdout, tell, wrapped
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, SLOW, CommandTimeout, Elections, new_id
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
@@ -190,7 +190,7 @@ async def is_read_only_for_server(folder: Path) -> bool:
 def print_notes(notes: list[str]) -> None:
     """Prints notes on stderr, beside the answer."""
     for note in notes:
-        say(f"ballot: {printable(note)}", sys.stderr)
+        tell(f"ballot: {printable(note)}", sys.stderr)
 
 
 class ConsoleSession:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from ballot.cli.command_line import say
+from ballot.cli.command_line import tell
 from ballot.cluster.node import (
     CONFIG,
     certificate_expires_at,
@@ -97,6 +97,6 @@ def _node(arguments: argparse.Namespace) -> int:
     if file.etcd is not None:
         open_election_records(file.etcd)  # reports a missing package; does not connect
     if warning := expiry_warning(file.name, certificate_expires_at(file), time.time()):
-        say(f"ballot: {warning}", sys.stderr)
+        tell(f"ballot: {warning}", sys.stderr)
     print(f"{arguments.config}: ok")
     return 0

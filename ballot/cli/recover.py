@@ -14,7 +14,7 @@ from typing import Any
 from rich.table import Table
 
 from ballot.actors.journal_file import JournalError
-from ballot.cli.command_line import ConsoleError, say
+from ballot.cli.command_line import ConsoleError, tell
 from ballot.cli.console import ConsoleSession, about_lost, checked, connects, lost_elections
 from ballot.cli.waking import AWAKE_MAX, wait_for_copies, wait_for_sleep
 from ballot.cli.web import node_file
@@ -292,7 +292,7 @@ async def _restore_records(session: ConsoleSession, found: Found, copies: int) -
     done, failed, awake = dict[str, Record](), dict[str, str](), list[str]()
     spread = list[str]()
     if len(waiting) > AWAKE_MAX:
-        say(f"ballot: restoring {len(waiting):,} records, {AWAKE_MAX} at a time", sys.stderr)
+        tell(f"ballot: restoring {len(waiting):,} records, {AWAKE_MAX} at a time", sys.stderr)
 
     async def restore_some() -> None:
         while waiting:

@@ -12,7 +12,7 @@ from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from shlex import quote
 
-from ballot.cli.command_line import ConsoleError, say, wrapped
+from ballot.cli.command_line import ConsoleError, tell, wrapped
 from ballot.cluster.embedded import running_clusters, with_home
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node, site_addresses
 from ballot.cluster.sites import installed
@@ -98,7 +98,7 @@ def _serve(folder: Path, arguments: argparse.Namespace) -> None:
             return
         check_no_twin(folder, file)
         check_ports(file)
-        say("\n".join(_next_steps(folder, file, has_mail="SMTP_URL" in {**os.environ, **mail})))
+        tell("\n".join(_next_steps(folder, file, has_mail="SMTP_URL" in {**os.environ, **mail})))
         run_server(folder, file, lock, mail)
     finally:
         os.close(lock)
@@ -109,7 +109,7 @@ def _restore(backup: Path, folder: Path, options: ServerOptions, *, as_owner: bo
 
     if options.url is not None:
         public_address(options.url)  # a mistake must not leave a used folder behind
-    restore(backup, folder, as_owner=as_owner, say=say)
+    restore(backup, folder, as_owner=as_owner, tell=tell)
 
 
 def _proxy_lines(file: NodeFile) -> list[str]:
@@ -154,5 +154,5 @@ def _has_officers(file: NodeFile) -> bool:
 def _install(folder: Path, file: NodeFile) -> None:
     unit = server_unit(folder, file, system=os.getuid() == 0)
     written = unit.write(advice="disable and delete it first")
-    say(f"wrote {written}; stop the server if it is running in a terminal, then run:")
+    tell(f"wrote {written}; stop the server if it is running in a terminal, then run:")
     print(*(f"  {command}" for command in unit.next_commands()), sep="\n")

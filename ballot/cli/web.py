@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ballot.cli.command_line import ConsoleError, lasting_objects, say
+from ballot.cli.command_line import ConsoleError, lasting_objects, tell
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.cluster.embedded import find_cluster
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node
@@ -86,7 +86,7 @@ def _run(arguments: argparse.Namespace) -> int:
         installation=file.installation,
     )
     if not arguments.quiet:
-        say(f"{community}: http://127.0.0.1:{port}/ (Ctrl-C stops it)")
+        tell(f"{community}: http://127.0.0.1:{port}/ (Ctrl-C stops it)")
     signer = _signer(file, community)
     # A site on the machine of a cluster's node may lack access to the copies.
     copies = [file.memory_dir] if file.installation.alone else []
@@ -142,7 +142,7 @@ def _signer(file: NodeFile, community: str) -> Signer:
     try:
         return load_signer(Path(file.disk_dir), community)
     except KeyProblem as error:
-        say(f"This site cannot sign its counts: {error}", sys.stderr)
+        tell(f"This site cannot sign its counts: {error}", sys.stderr)
         return Signer(community)
 
 
@@ -156,7 +156,7 @@ def _opener(file: NodeFile, reader: ClusterReader, signer: Signer) -> Opener | N
     try:
         keys = KeyFile(keys_file(Path(file.disk_dir), reader.community))
     except KeyFileError as error:
-        say(f"This site cannot open envelopes: {error}", sys.stderr)
+        tell(f"This site cannot open envelopes: {error}", sys.stderr)
         return None
     return Opener(reader, signer, keys, file.web.sites)
 

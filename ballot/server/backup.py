@@ -176,7 +176,7 @@ def check(file: Path) -> int:
 
 
 def restore(
-    file: Path, folder: Path, *, as_owner: bool = False, say: Callable[[str], None] = print
+    file: Path, folder: Path, *, as_owner: bool = False, tell: Callable[[str], None] = print
 ) -> None:
     """Fills an unused folder from a backup, and prints what people must know.
 
@@ -209,7 +209,7 @@ def restore(
         if not was_there:
             with suppress(OSError):
                 folder.rmdir()  # only if it is empty
-    say("\n".join(_report(restored, folder)))
+    tell("\n".join(_report(restored, folder)))
 
 
 def _check_unused(folder: Path, backup: Path) -> None:

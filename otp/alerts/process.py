@@ -31,8 +31,8 @@ from otp.core.frames import NodeConfig
 from otp.core.paths import is_in_any
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import AlertResult, AlertRound
-from otp.core.system.descriptors import is_readable, wait_for
 from otp.core.states import recycle_advice
+from otp.core.system.descriptors import is_readable, wait_for
 from otp.core.system.linux import become_subreaper, set_process_name
 from otp.core.text import one_line
 from otp.core.tree import AlertConfig

@@ -156,7 +156,7 @@ def state_sentence(row: ProcessInfo) -> str:
 def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequence[str]) -> None:
     """Prints why this command has failed, with what it has recorded in its `Attempt`."""
     attempt: Attempt = arguments.attempt
-    retry = f"fix the cause, and repeat `{shlex.join(['otp', *arguments.words])}`"
+    retry = f"fix the cause, and repeat `{shlex.join(['otp', *arguments.typed])}`"
     if isinstance(error, SpecError):
         failure = Failure([*map(str, error.problems)], next=[retry])
     elif attempt.update is not None and attempt.update.cause:

@@ -27,7 +27,9 @@ def test_an_error_that_adds_to_another_keeps_the_order_of_the_text():
 def test_the_text_of_an_older_node_is_not_divided(capsys):
     problem = "web did not start; everything runs a again"
     update = UpdateInfo("1", (), "failed", problem=problem)
-    arguments = argparse.Namespace(attempt=Attempt(update=update), words=["deploy"])
+    arguments = argparse.Namespace(
+        attempt=Attempt(update=update), typed=["deploy"], command="deploy"
+    )
 
     failure.show(arguments, problem, [])
 

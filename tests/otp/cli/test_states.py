@@ -37,6 +37,8 @@ def tree(folder: Path, gate: Gate) -> otp.Supervisor:
     hangs = otp.ChildSpec("starting", start=odd.HangsInInit, args={"gate": gate}, autostart=False)
     never = {"exec": ["false"], "timeout": "10m"}
     ignores_term = "sh", "-c", f"trap '' TERM; touch {folder}/y; sleep 1000"
+    is_ready_once = "sh", "-c", f"mkdir {folder}/x || exec sleep 1000; echo up; sleep 1.1"
+    recycles = child("recycling", *is_ready_once, recycle=True, ready={"log": "up"})
     return otp.Supervisor(
         "root",
         [
@@ -50,6 +52,7 @@ def tree(folder: Path, gate: Gate) -> otp.Supervisor:
             child("finished", "true", restart="never"),
             child("inactive", autostart=False),
             otp.Supervisor("slow", [hangs]),
+            otp.Supervisor("queue", [recycles]),
             otp.Supervisor(
                 "in-order", [child("unready", ready=never), child("waiting")], autostart=False
             ),
@@ -94,7 +97,7 @@ def test_everything_reads_the_same_list(
             assert re.search(rf"child={row.path}.*?{text}", page, re.S)
         status = otp_main("status")
         lines = [line.partition(":")[0].rpartition("/")[2] for line in status.stdout.splitlines()]
-        assert (status.returncode, {*lines}) == (3, DOWN)
+        assert (status.returncode, {*lines}) == (3, DOWN | {"root"})  # it names "stopped"
         with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=SECONDS_MAX) as answer:
             found = re.findall(r'otp_child_down{.*?child="(.*?)".*?} (.)', answer.read().decode())
         down = {path.rpartition("/")[2] for path, value in found if value == "1"}

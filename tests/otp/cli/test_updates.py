@@ -284,7 +284,9 @@ def test_a_bad_env_file_is_rolled_back_at_the_first_replica(site):
         assert [site.row(f"worker/{n}").pid for n in (1, 2)] == others
     status = site.otp("status")
     line = f"shop/worker: update failed: {text}; fix the cause and repeat the update\n"
-    assert (status.returncode, status.stdout) == (0, line)
+    first, note = status.stdout.splitlines(keepends=True)
+    assert (status.returncode, first) == (0, line)
+    assert "app.env has changed" in note
     assert site.otp("wait").returncode == 1
 
 
