@@ -79,7 +79,7 @@ class StateFile:
                 replace_file(self._path, msgspec.json.encode(content))
                 return
             except OSError as error:
-                tell(f"{self._path}: {error.strerror}; retrying in {SAVE_SECONDS:g} s")
+                say(f"{self._path}: {error.strerror}; retrying in {SAVE_SECONDS:g} s")
                 sleep(SAVE_SECONDS)
 
 
@@ -119,7 +119,7 @@ def follow(
     for last, change in sites.changes(state.last):
         if change is not None:
             if change.id not in state.done:
-                tell(change.text)
+                say(change.text)
                 _until_done(change, act, sleep)
                 state.add(change.id)
             state.save(last, sleep)
@@ -133,7 +133,7 @@ def _is_over(sites: SiteClient, state: StateFile, sleep: Callable[[float], None]
         try:
             return sites.is_over(state.done)
         except Unavailable as error:
-            tell(f"{error}; retrying in {RETRY_SECONDS_FIRST:g} s")
+            say(f"{error}; retrying in {RETRY_SECONDS_FIRST:g} s")
             sleep(RETRY_SECONDS_FIRST)
 
 
@@ -146,12 +146,12 @@ def _until_done(change: HistoryChange, act: Act, sleep: Callable[[float], None])
             problem = str(error)
         if not problem:
             return
-        tell(f"{problem}; retrying in {pause:g} s")
+        say(f"{problem}; retrying in {pause:g} s")
         sleep(pause)
         pause = min(pause * 2, RETRY_SECONDS_MAX)
 
 
-def tell(text: str) -> None:
+def say(text: str) -> None:
     """Tells people what happens. Standard output belongs to the commands."""
     text = printable(text)
     if sys.stderr.isatty():
