@@ -62,6 +62,20 @@ def failures(python: Path, folder: Path, arguments: list[str]) -> list[str]:
     return sorted(json.loads(record.read_text()))
 
 
+def failures_apart(
+    python: Path, folder: Path, arguments: list[str], allowed: list[str]
+) -> list[str]:
+    """Runs the tests that may fail last, since what they leave behind can fail any other."""
+    tests = [entry for entry in allowed if "::" in entry]
+    failed = failures(python, folder, [*arguments, *(f"--deselect={test}" for test in tests)])
+    if tests:
+        # Like `--deselect`, `-k` also matches the tests whose names only begin like these.
+        names = " or ".join(test.rpartition("::")[2].partition("[")[0] for test in tests)
+        files = sorted({test.partition("::")[0] for test in tests})
+        failed += failures(python, folder, [*files, "-k", names])
+    return sorted({*failed})
+
+
 def judge(failed: list[str], allowed: list[str]) -> int:
     """Prints the verdict, and returns the exit code."""
     for entry in allowed:
@@ -90,7 +104,8 @@ def main() -> int:
         os.chmod(parent, 0o755)  # some tests run workers as another user
         folder = Path(parent, "release")
         prepare(commit, folder)
-        return judge(failures(folder / ".venv/bin/python", folder, sys.argv[1:]), allowed)
+        failed = failures_apart(folder / ".venv/bin/python", folder, sys.argv[1:], allowed)
+        return judge(failed, allowed)
 
 
 if __name__ == "__main__":
