@@ -185,7 +185,7 @@ def stderr_joins_stdout() -> bool:
 
 def wrapped(text: str, stream: TextIO) -> str:
     """Wraps our own sentences if the stream is a terminal."""
-    if not stream.isatty():
+    if not (hasattr(stream, "isatty") and stream.isatty()):
         return text
     from otp.core.terminal import wrap_text
 

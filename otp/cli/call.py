@@ -22,6 +22,7 @@ from otp.cli.command import (
     ask,
     connection_to,
     duration,
+    is_terminal,
     node_arguments,
     print_json,
     print_lines,
@@ -282,7 +283,7 @@ def _shell(arguments: argparse.Namespace) -> None:
 def _text_of(command: str, node: Node) -> list[str]:
     """Returns the lines of `otp ps` or `otp tree`."""
     rows, now = node.processes(), time.time()
-    if not sys.stdout.isatty():
+    if not is_terminal(sys.stdout):
         return view.table(rows, now) if command == "ps" else view.tree(rows, now)
     from otp.cli import tables
 

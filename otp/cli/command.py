@@ -67,11 +67,13 @@ class Attempt(msgspec.Struct):
     outcome: str = ""
     notes: Sequence[str] = ()
 
-    def record(self, path: str, cause: str, began: float) -> None:
+    def record(self, path: str, cause: str, began: float, *remedies: str) -> None:
         """Records that a child at or below `path` has failed since then, outside of an update."""
         from otp.core.requests import UpdateInfo
 
-        self.update = UpdateInfo("", (), "failed", child=path, cause=cause, began=began)
+        self.update = UpdateInfo(
+            "", (), "failed", child=path, cause=cause, began=began, remedies=remedies
+        )
 
     @contextmanager
     def watching(self, path: str) -> Iterator[None]:
@@ -80,7 +82,14 @@ class Attempt(msgspec.Struct):
         try:
             yield
         except OtpError as error:
-            self.record(path, str(error), began)
+            from otp.client.run_dir import exit_text
+
+            if exit_text(self.run_dir):
+                self.record(path, str(error), began)
+            else:
+                self.outcome = "the node keeps running, and keeps trying"
+                remedy = "fix the cause; `otp reload` applies an edited tree or `env_file`"
+                self.record(path, str(error), began, remedy)
             raise
 
 
@@ -107,10 +116,15 @@ def complain(code: int, *problems: str) -> int:
     return code
 
 
+def is_terminal(stream: object) -> bool:
+    """A program that calls a command may have replaced the stream by None, or by its own object."""
+    return hasattr(stream, "isatty") and stream.isatty()
+
+
 def prose(*lines: str, stream: TextIO | None = None, hanging: int = 2) -> list[str]:
     """Wraps our own sentences if the stream, by default stdout, is a terminal."""
     stream = stream or sys.stdout
-    if not stream.isatty():
+    if not is_terminal(stream):
         return [*lines]
     from otp.core.terminal import columns_of, wrap
 
@@ -126,7 +140,7 @@ def add_notes(arguments: argparse.Namespace, *texts: str) -> None:
         arguments.notes = []
     arguments.notes.extend(texts)
     is_json = getattr(arguments, "json", False) or arguments.command == "call"
-    if sys.stderr.isatty():  # a person needs each note only once
+    if is_terminal(sys.stderr):  # a person needs each note only once
         shown = vars(arguments).setdefault("shown_notes", set())
         texts = tuple(text for text in dict.fromkeys(texts) if text not in shown)
         shown.update(texts)
@@ -174,7 +188,7 @@ def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None
 def paint(stream: TextIO | None = None) -> view.Paint:
     """Colours for a stream, by default stdout, if it is a terminal and the user wants them."""
     wanted = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-    return view.coloured if wanted and (stream or sys.stdout).isatty() else view.plain
+    return view.coloured if wanted and is_terminal(stream or sys.stdout) else view.plain
 
 
 def tree_lines(stream: TextIO | None = None) -> Sequence[str]:

@@ -27,6 +27,7 @@ from otp.cli.command import Attempt, connection_to, paint, prose, tree_lines
 from otp.client.control import view
 from otp.client.control.last_output import failed_output, old_one_runs
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.notes import stopped_conditions
 from otp.client.control.updates import for_node
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
@@ -39,6 +40,7 @@ QUOTED_MAX = 13
 LINE_CHARS_MAX = 300
 INDENTED_MAX = 5
 """Of more indented lines in a row, the middle ones are left out."""
+RETRY = "fix the cause, and repeat"
 _STYLES = {"error": "bad", "warning": "busy", "next": "bold"}
 
 
@@ -53,6 +55,7 @@ class Failure:
     next: list[str] = field(default_factory=list)
     log: str = ""
     notes: list[str] = field(default_factory=list)
+    is_past: bool = False
 
     def lines(
         self, stream: TextIO, node_options: Sequence[str] = (), quoted_max: int = QUOTED_MAX
@@ -60,14 +63,21 @@ class Failure:
         """Returns the lines of the screen. `node_options` make `otp logs` reach the same node."""
         logs = f"`otp logs {self.log}`"
         steps = [step for step in self.next if step != f"see {logs}"]
-        more = [for_node(logs, node_options)] if self.log else []
+        if node_options:  # the command that the user has typed needs no change
+            is_complete = (f"{node_options[0]} ", RETRY, "--offline")
+            steps = [
+                step if any(part in step for part in is_complete) else for_node(step, node_options)
+                for step in steps
+            ]
+        is_named = any(logs[:-1] in step for step in steps)
+        more = [for_node(logs, node_options)] if self.log and not is_named else []
         notes = [note for note in self.notes if note not in steps]
 
         bar = paint(stream)(tree_lines(stream)[2][0], "faint")
         return [
             *labelled(self.label, self.what, stream),
             *(f"  {bar} {line}" for line in excerpt(self.output, quoted_max, columns_of(stream))),
-            *labelled("state", self.state, stream),
+            *labelled("then" if self.is_past else "state", self.state, stream),
             *labelled("next", steps, stream),
             *labelled("more", more, stream),
             *labelled("note", notes, stream),
@@ -91,8 +101,7 @@ def excerpt(output: Sequence[str], rows_max: int, columns: int) -> list[str]:
     """
 
     def rows(lines: Sequence[str]) -> int:
-        widths = (width_of(f"  | {line}") for line in lines)
-        return sum(math.ceil(width / columns) if columns else 1 for width in widths)
+        return rows_of([f"  | {line}" for line in lines], columns)
 
     lines = [*map(_safe, output)]
     if rows(lines) <= rows_max:
@@ -112,6 +121,13 @@ def excerpt(output: Sequence[str], rows_max: int, columns: int) -> list[str]:
     return shown
 
 
+def rows_of(lines: Sequence[str], columns: int) -> int:
+    """Returns how many rows these lines take, since the terminal breaks the long ones."""
+    if not columns:
+        return len(lines)
+    return sum(max(math.ceil(width_of(line) / columns), 1) for line in lines)
+
+
 def _safe(line: str) -> str:
     """Makes a program's line safe for a terminal. It keeps its indentation, but no colours."""
     last_drawn = line.rstrip().rpartition("\r")[2]  # a progress bar writes over itself
@@ -123,6 +139,7 @@ def _safe(line: str) -> str:
 def of_update(info: UpdateInfo, run_dir: str, retry: str, *, is_recent: bool = True) -> Failure:
     """Explains an update that has a `cause`. `retry` says how to try it again."""
     failure = Failure([info.cause], state=[*info.outcome], next=[*info.remedies])
+    failure.is_past = not is_recent
     if info.state != "failed":
         return failure
 
@@ -138,6 +155,9 @@ def of_update(info: UpdateInfo, run_dir: str, retry: str, *, is_recent: bool = T
             if failure.output and old_one_runs(control, info.child, info.began):
                 failure.notes.append("some of the quoted lines may be from the old process")
             rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+            # The cause may be a database that somebody has stopped.
+            others = [row for row in rows if row.path != info.child]
+            failure.notes += [one.text for one in stopped_conditions(others, ())]
             for row in () if info.deploy else rows:
                 if row.path == (failure.log or info.child) and state_name(row) != "running":
                     failure.state.append(state_sentence(row))
@@ -148,15 +168,18 @@ def state_sentence(row: ProcessInfo) -> str:
     """Says what becomes of a child that has failed."""
     if state_name(row) == "failed":
         return "it stays stopped"
-    if state_name(row) in ("starting", "unready", "running"):
-        return "it has just been started again"
+    if state_name(row) in ("starting", "unready"):
+        return "another attempt is under way"
+    if state_name(row) == "running":
+        age = view.uptime(row, time.time())
+        return f"it has been running for {age}; a minute without a crash ends this warning"
     return f"it is {view.state_text(row, time.time())}"
 
 
 def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequence[str]) -> None:
     """Prints why this command has failed, with what it has recorded in its `Attempt`."""
     attempt: Attempt = arguments.attempt
-    retry = f"fix the cause, and repeat `{shlex.join(['otp', *arguments.typed])}`"
+    retry = f"{RETRY} `{shlex.join(['otp', *arguments.typed])}`"
     if isinstance(error, SpecError):
         failure = Failure([*map(str, error.problems)], next=[retry])
     elif attempt.update is not None and attempt.update.cause:
@@ -167,7 +190,9 @@ def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequen
             failure.next.append(retry)
 
     failure.state += filter(None, [attempt.outcome])
-    if remedies:  # they know more than the advice to try again
+    if remedies and attempt.update and attempt.update.deploy:  # a child is down, so act at once
         failure.next = [*remedies, *(step for step in failure.next if step != retry)]
+    else:
+        failure.next += remedies
     failure.notes += attempt.notes
     print(*failure.lines(sys.stderr, attempt.node_options), sep="\n", file=sys.stderr)

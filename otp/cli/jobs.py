@@ -6,7 +6,16 @@ import argparse
 import sys
 import time
 
-from otp.cli.command import Command, UsageError, ask, node_arguments, paint, print_answer, prose
+from otp.cli.command import (
+    Command,
+    UsageError,
+    ask,
+    is_terminal,
+    node_arguments,
+    paint,
+    print_answer,
+    prose,
+)
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.selection import find_all
 from otp.client.control.updates import OLDER_NODE
@@ -36,7 +45,7 @@ def _jobs(arguments: argparse.Namespace) -> None:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     heading, *lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
     lines.insert(0, paint()(heading, "bold") if jobs else "no jobs")
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if jobs and tables.is_too_wide(lines):

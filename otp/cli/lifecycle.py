@@ -9,6 +9,7 @@ PATH: see `otp.client.control.selection`.
 from __future__ import annotations
 
 import argparse
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -23,6 +24,7 @@ from otp.cli.command import (
     complain,
     connection_to,
     duration,
+    is_terminal,
     node_arguments,
     print_answer,
     prose,
@@ -30,7 +32,7 @@ from otp.cli.command import (
     timeout_argument,
     wait_arguments,
 )
-from otp.cli.retries import retry_notes_below
+from otp.cli.retries import retry_notes, rows_below
 from otp.cli.updates import new_code_argument, node_options, report_cancel
 from otp.cli.waiting import telling_terminal
 from otp.client.control.lifecycle import (
@@ -139,7 +141,7 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
             elif event.why:
                 complain(0, f"otp {arguments.command}: {path}: {event.why}")
             if state == "started" and not pid:  # a supervisor starts even if its children fail
-                add_notes(arguments, *retry_notes_below(control.run_dir, [path]))
+                _name_retried(arguments, path)
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
         yield Lifecycle(
@@ -150,6 +152,21 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
             new_code=new_code,
             skip_data_check=new_code and arguments.skip_data_check,
         )
+
+
+def _name_retried(arguments: argparse.Namespace, path: str) -> None:
+    rows = rows_below(arguments.run_dir, [path])
+    notes = retry_notes(rows)
+    if (
+        notes
+        and is_terminal(sys.stderr)
+        and not (arguments.json or getattr(arguments, "wait", False))
+    ):
+        from otp.cli.status_screen import show_retried
+
+        show_retried(rows, arguments.run_dir, arguments.attempt.node_options)
+    else:
+        add_notes(arguments, *notes)
 
 
 def _stop_arguments(parser: argparse.ArgumentParser) -> None:

@@ -22,6 +22,7 @@ from otp.cli.command import (
     ask,
     complain,
     connection_to,
+    is_terminal,
     node_arguments,
     paint,
     print_answer,
@@ -45,7 +46,7 @@ from otp.telemetry.health import NodeWarning
 
 def _tree(arguments: argparse.Namespace) -> None:
     rows: list[ProcessInfo] = ask(arguments, NodeInfo())
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         lines = tables.tree(rows, time.time())
@@ -61,7 +62,7 @@ def _ps(arguments: argparse.Namespace) -> None:
 
 def ps_lines(rows: list[ProcessInfo]) -> list[str]:
     """Returns the table of `otp ps` for stdout."""
-    if not sys.stdout.isatty():
+    if not is_terminal(sys.stdout):
         return view.table(rows, time.time())
     from otp.cli import tables
 
@@ -81,7 +82,7 @@ def _status(arguments: argparse.Namespace) -> int:
             control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict
         )
 
-    if sys.stdout.isatty() and not arguments.json:
+    if is_terminal(sys.stdout) and not arguments.json:
         from otp.cli import status_screen
 
         lines = status_screen.lines(found, facts, arguments.run_dir, options)
@@ -135,7 +136,7 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
         name, verdict, *rest = map(str.ljust, row, widths)
         verdict = colour(verdict, VERDICT_STYLES[node.verdict])
         lines.append("  ".join((name, verdict, *rest)).rstrip())
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if tables.is_too_wide(lines):

@@ -28,9 +28,14 @@ def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
 
 def retry_notes_below(run_dir: str, paths: Sequence[str]) -> list[str]:
     """Asks a node for the notes on these paths and their descendants."""
+    return retry_notes(rows_below(run_dir, paths))
+
+
+def rows_below(run_dir: str, paths: Sequence[str]) -> list[ProcessInfo]:
+    """Returns the processes at and below these paths, or none if the node has ended."""
     try:
         with connection_to(run_dir) as control:
             rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     except (OtpError, OSError, EOFError):  # the command has succeeded, even if the node has ended
         return []
-    return retry_notes([row for row in rows if is_in_any(row.path, paths)])
+    return [row for row in rows if is_in_any(row.path, paths)]

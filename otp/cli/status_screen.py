@@ -5,26 +5,28 @@ It quotes the logs, with the caller's rights. Their lines may hold secrets, so n
 
 from __future__ import annotations
 
-import argparse
+import os
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from typing import TextIO
 
 from otp.cli.command import paint, prose
-from otp.cli.failure import QUOTED_MAX, Failure, labelled, of_update, state_sentence
+from otp.cli.failure import QUOTED_MAX, Failure, labelled, of_update, rows_of, state_sentence
 from otp.client.control import view
 from otp.client.control.last_output import failed_output
-from otp.client.control.limits import NAMES_MAX
+from otp.client.control.limits import NAMES_MAX, STABLE_SECONDS
 from otp.client.control.status import Status
 from otp.client.control.updates import describe
 from otp.core.paths import is_below
 from otp.core.requests import ProcessInfo
 from otp.core.states import is_down, recycle_advice, state_name
+from otp.core.terminal import columns_of
 from otp.core.text import one_line
 from otp.telemetry.health import Facts, NodeWarning, noun_for, parts_of
 
-QUOTED_MIN = 3
+ROWS_DEFAULT = 24
+QUOTED_MIN = 2
 """Each entry may quote so many lines, however many entries there are."""
 _WITH_OUTPUT = ("crash_loop", "failed_job", "gave_up_for_good")
 """The kinds of warnings that the last lines of the child explain."""
@@ -53,30 +55,53 @@ def lines(found: Status, facts: Facts, run_dir: str, node_options: Sequence[str]
         _of_update(one, found, parts, run_dir) for one in found.warnings if _is_update(one)
     ]
     failures.sort(key=lambda failure: not failure.output)  # causes come before their effects
-    screen += _entries(failures, sys.stdout, node_options)
 
     rest = prose(*(describe(info, found.at) for info in found.updates if not info.has_ended))
     rest += labelled("note", found.notes, sys.stdout)
     if found.is_all_well and not found.named:
         rest.append(paint()("all is well", "good"))
-    return [*screen, *([""] if failures and rest else []), *rest]
+    if failures and rest:
+        rest.insert(0, "")
+
+    room = _rows_of(sys.stdout) - len(screen) - len(rest)
+    entries = _entries(failures, sys.stdout, node_options, room)
+    if rows_of(entries, columns_of(sys.stdout)) > room:  # the first ones scroll out of sight
+        paths = dict.fromkeys(
+            [row.path for row in found.down] + [one.path for one in found.warnings]
+        )
+        rest += ["", *labelled("above", [f"problems of {_some([*paths])}"], sys.stdout)]
+    return [*screen, *entries, *rest]
 
 
-def show_retried(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> None:
-    """Tells stderr which children of a new node have not started, and why."""
+def show_retried(rows: Sequence[ProcessInfo], run_dir: str, node_options: Sequence[str]) -> None:
+    """Tells stderr which children have not started, although their supervisor has, and why."""
     down = [row for row in rows if is_down(row) and (row.last_exit or row.waits)]
-    failures = _of_children(down, (), {}, arguments.run_dir)
-    options = ["--name", arguments.name] if arguments.name else []
-    print(*_entries(failures, sys.stderr, options), sep="\n", file=sys.stderr)
+    failures = _of_children(down, (), {}, run_dir)
+    for line in _entries(failures, sys.stderr, node_options, _rows_of(sys.stderr)):
+        print(line, file=sys.stderr)
 
 
-def _entries(failures: Sequence[Failure], stream: TextIO, options: Sequence[str]) -> list[str]:
-    quoting = sum(bool(failure.output) for failure in failures)
-    quoted_max = max(QUOTED_MAX // max(quoting, 1), QUOTED_MIN)
-    screen = []
-    for failure in failures:
-        screen += ["", *failure.lines(stream, options, quoted_max)]
+def _rows_of(stream: TextIO) -> int:
+    """Returns the height of the terminal, without the rows of the command and the next prompt."""
+    return (os.get_terminal_size(stream.fileno()).lines or ROWS_DEFAULT) - 2
+
+
+def _entries(
+    failures: Sequence[Failure], stream: TextIO, options: Sequence[str], room: int
+) -> list[str]:
+    """Returns the entries, with quotes as long as `room` rows allow."""
+    for quoted_max in range(QUOTED_MAX, QUOTED_MIN - 1, -1):
+        screen = []
+        for failure in failures:
+            screen += ["", *failure.lines(stream, options, quoted_max)]
+        if rows_of(screen[1:], columns_of(stream)) <= room:
+            break
     return screen[1:]
+
+
+def _some(paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - NAMES_MAX} more" if paths[NAMES_MAX:] else ""
+    return ", ".join(paths[:NAMES_MAX]) + more
 
 
 def _of_children(
@@ -97,14 +122,14 @@ def _of_children(
     for path, *others in alike.values():
         is_explained_below = any(is_below(other, path) for other in by_path)
         failure = _of_child(path, rows.get(path), by_path[path], parts)
-        has_failed = path in rows and rows[path].last_exit not in ("", "shutdown")
+        has_failed = path in rows and _has_failed(rows[path])
         if has_failed or any(warning.kind in _WITH_OUTPUT for warning in by_path[path]):
             failure.log = path
             if not is_explained_below:
                 _, failure.output = failed_output(run_dir, path, 0.0, time.time())
         if others:
-            more = f" and {len(others) - NAMES_MAX} more" if others[NAMES_MAX:] else ""
-            failure.notes.append(f"the same goes for {', '.join(others[:NAMES_MAX])}{more}")
+            how = "also waiting" if rows[path].waits else "with the same exit"
+            failure.notes.append(f"{how}: {_some(others)}")
         failures.append(failure)
     return failures
 
@@ -114,7 +139,7 @@ def _problem_key(path: str, row: ProcessInfo | None, warnings: Sequence[NodeWarn
     group, _, id = path.rpartition("/")
     if row is not None and state_name(row) == "waiting" and not warnings:
         return group, row.waits_for
-    if row is not None and (id.isdecimal() or row.dynamic):
+    if row is not None and _has_failed(row) and (id.isdecimal() or row.dynamic):
         return group, row.last_exit, *(warning.kind for warning in warnings)
     return path
 
@@ -130,7 +155,7 @@ def _of_child(
     if row is None:
         return failure
 
-    if warnings or (row.last_exit and not row.waits):
+    if warnings or (_has_failed(row) and not row.waits):
         failure.what = failure.what or [f"{path} is down ({one_line(row.last_exit)})"]
         failure.state.append(state_sentence(row))
     else:
@@ -139,11 +164,25 @@ def _of_child(
     if not warnings and (advice := recycle_advice(row)):
         failure.next.append(advice.removeprefix("; "))
     has_way_out = any(not step.startswith("see `") for step in failure.next)
-    if row.last_exit and not (row.waits or row.dynamic or has_way_out):
-        command = "start" if state_name(row) == "failed" else "restart"
-        new_code = ", or `otp deploy` for new code" if row.release else ""
-        failure.next.insert(0, f"fix the cause, then use `otp {command} {path}`{new_code}")
+    has_recovered = state_name(row) == "running" and time.time() - row.started > STABLE_SECONDS
+    if _has_failed(row) and not (row.waits or row.dynamic or has_way_out or has_recovered):
+        failure.next.insert(0, _way_out(row))
     return failure
+
+
+def _way_out(row: ProcessInfo) -> str:
+    new_code = "; new code needs `otp deploy`" if row.release else ""
+    if state_name(row) == "failed":
+        return f"fix the cause, then use `otp start {row.path}`{new_code}"
+    if row.restart == "permanent":
+        return f"fix the cause, then use `otp restart {row.path}`{new_code}"
+    # It may be a migration, which a restart would interrupt.
+    return f"fix the cause, then wait for the next attempt{new_code}"
+
+
+def _has_failed(row: ProcessInfo) -> bool:
+    """A child that was shut down may only be slow to start again."""
+    return row.last_exit not in ("", "shutdown")
 
 
 def _is_update(warning: NodeWarning) -> bool:
@@ -158,5 +197,6 @@ def _of_update(warning: NodeWarning, found: Status, parts: Parts, run_dir: str) 
             age = view.span(found.at - info.ended)
             failure.what = [f"the {noun_for(info)} failed {age} ago: {info.cause}"]
             failure.label = "warning"
+            failure.next = [step for step in failure.next if step != "see `otp status`"]
             return failure
     return Failure([f"{warning.path}: {warning.text}"], label="warning")

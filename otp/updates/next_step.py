@@ -27,6 +27,8 @@ RECOVERED_SECONDS = 10.0
 """A child in a crash loop has processes too, so one that is younger than this proves nothing."""
 ANSWER_SECONDS = 1.0
 """How long the advice waits for the result of a `liveness` check that is due."""
+PROBE_SECONDS_MAX = 3.0
+"""Better advice is worth no longer delay, even if the probe has a long interval."""
 
 
 class NextStep:
@@ -70,7 +72,7 @@ class NextStep:
             return
         yield from self._update.poll(
             lambda: _liveness_doubt(self._supervisors.child(address)),
-            spec.health.liveness.interval + ANSWER_SECONDS,
+            min(spec.health.liveness.interval + ANSWER_SECONDS, PROBE_SECONDS_MAX),
             can_cancel=False,
         )
 

@@ -26,6 +26,7 @@ from otp.cli.command import (
     complain,
     count,
     duration,
+    is_terminal,
     print_answer,
     print_json,
     prose,
@@ -89,7 +90,7 @@ def _bench(arguments: argparse.Namespace) -> int:
 def _lines(result: BenchResult) -> list[str]:
     """Returns the text of the result. No column is dropped, since a second run would take long."""
     lines = str(result).split("\n")
-    if not sys.stdout.isatty():
+    if not is_terminal(sys.stdout):
         return lines
     from otp.cli import tables
 

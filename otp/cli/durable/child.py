@@ -13,6 +13,7 @@ from otp.cli.command import (
     ask,
     complain,
     connection_to,
+    is_terminal,
     run_dir,
 )
 from otp.client.client import Client
@@ -137,7 +138,7 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]], left: int) -> 
         ).rstrip()
         for row in cells
     ]
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if rows and tables.is_too_wide(lines):

@@ -13,6 +13,7 @@ import msgspec
 from otp.cli.command import (
     ask,
     connection_to,
+    is_terminal,
     print_answer,
     print_lines,
     prose,
@@ -47,7 +48,7 @@ def show(arguments: argparse.Namespace) -> None:
             texts += (f"its data is missing; {DATA_REMEDY.format(path)}",)
         remarks = [view.one_line(text, None) for text in texts if text]
         lines += ["", path, *_shard_table(health), *prose(*remarks)]
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         hint = tables.hint("durable")

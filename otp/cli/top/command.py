@@ -11,6 +11,7 @@ import msgspec
 from otp.cli.command import (
     Command,
     check_access,
+    is_terminal,
     node_arguments,
     print_answer,
     print_lines,
@@ -51,7 +52,7 @@ def _top(arguments: argparse.Namespace) -> None:
     height = len(snapshot.rows) + len(layout.notices(snapshot)) + 4
     screen = layout.render(state, 160, height, time.time())
     lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if tables.is_too_wide(lines):

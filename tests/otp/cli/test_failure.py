@@ -2,11 +2,13 @@
 
 import argparse
 import io
+import sys
+from types import SimpleNamespace
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.cli import failure
+from otp.cli import failure, main
 from otp.cli.command import Attempt
 from otp.core.requests import UpdateInfo
 from otp.updates.steps import UpdateAborted
@@ -61,3 +63,12 @@ def test_an_excerpt_is_short_and_cannot_control_the_terminal(output, rows_max, c
 
     assert 1 <= len(shown) <= rows_max
     assert all(line.isprintable() for line in shown)
+
+
+def test_a_command_works_with_a_stream_that_can_only_write(monkeypatch, tmp_path):
+    written = []
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.setattr(sys, "stderr", SimpleNamespace(write=written.append, flush=lambda: None))
+
+    assert main.main(["check", str(tmp_path / "missing.yaml")]) == 2
+    assert "missing.yaml" in "".join(written)

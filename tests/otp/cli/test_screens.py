@@ -192,6 +192,55 @@ def test_replicas_in_a_crash_loop_share_an_entry(shop):
 
 
 @pytest.mark.long
+def test_a_wait_that_times_out_does_not_advise_a_second_node(shop):
+    shop.write("web.sh", TRACEBACK)
+    shop.tree(WEB + "}", options=SLOW_RETRIES)
+
+    code, lines = shop.screen("run", "-d", "--wait", "--timeout", "5")
+
+    assert code == 1
+    assert sum("ModuleNotFoundError" in line for line in lines) == 1
+    assert "state: the node keeps running, and keeps trying" in lines
+    assert not any("otp run -d" in line for line in lines)
+
+
+@pytest.mark.long
+def test_a_restarted_group_explains_its_children_and_names_the_node(shop):
+    shop.write("web.sh", SERVES)
+    shop.tree(f"{{id: app, children: [{WEB}}}]}}")
+    shop.start()
+    shop.write("web.sh", TRACEBACK)
+
+    code, lines = shop.screen("restart", "app", "--name", "shop")
+
+    assert code == 0
+    assert "  │ ModuleNotFoundError: No module named 'requests'" in lines
+    assert "next:  fix the cause, then use `otp restart shop/app/web --name shop`" in lines
+
+
+@pytest.mark.long
+def test_a_failed_update_names_a_child_that_somebody_has_stopped(shop):
+    shop.releases(SERVES, TRACEBACK, "{id: db, command: [sleep, '600']}")
+    shop.start()
+    assert shop.piped("stop", "db").returncode == 0
+
+    shop.shows("deploy-without-database", "deploy", "releases/b")
+
+
+@pytest.mark.long
+def test_a_status_that_is_too_long_ends_with_the_names(shop):
+    shop.write("web.sh", TRACEBACK)
+    shop.tree(*(f"{{id: w{n}, command: [sh, web.sh]}}" for n in range(8)), options=SLOW_RETRIES)
+    shop.start()
+    shop.wait_for("2 crashes in a row", 8)
+
+    _, lines = shop.screen("status")
+
+    assert sum("ModuleNotFoundError" in line for line in lines) == 8
+    assert any(line.startswith("above: problems of shop/w0, shop/w1") for line in lines[-2:])
+
+
+@pytest.mark.long
 def test_each_stream_is_judged_by_itself_and_plain_terminals_get_ascii(shop, tmp_path):
     shop.releases(SERVES, TRACEBACK)
     shop.start()
