@@ -491,5 +491,7 @@ def test_quoted_messages_are_those_of_the_program(shell: Shell) -> None:
         for line in block.code.splitlines()
     }
     real = {alike(one.replace(sys.executable, "/usr/bin/python3")) for one in real_messages(shell)}
+    screen = ROOT / "tests/otp/cli/screens/status-of-a-crash-loop.txt"  # another test checks it
+    real |= {*map(alike, screen.read_text(encoding="utf-8").splitlines())}
     wrong = "\n".join(sorted(quoted - real))
     assert not wrong, f"{page} quotes:\n{wrong}\nThe program prints:\n" + "\n".join(sorted(real))

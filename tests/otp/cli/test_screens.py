@@ -182,7 +182,7 @@ def test_a_node_that_starts_without_a_child_says_why(shop):
 @pytest.mark.long
 def test_replicas_in_a_crash_loop_share_an_entry(shop):
     shop.write("web.sh", SERVES)
-    shop.write("job.sh", "printf '\\033[31mconnection refused\\033[0m\\a\\n' >&2; exit 1")
+    shop.write("job.sh", "printf '\\033[31mconnection refused\\033[0m\\n' >&2; exit 1")
     shop.tree(WEB + "}", "{id: job, command: [sh, job.sh], replicas: 3}", options=SLOW_RETRIES)
     shop.start()
     assert shop.piped("stop", "web").returncode == 0

@@ -19,6 +19,7 @@ import yaml
 from otp.testing import eventually
 from tests.docs.recipes import recipe
 from tests.support.ports import ports_in_a_row
+from tests.support.terminal import on_terminal
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases.commits import commit_all
 from tests.system.releases.projects import Project
@@ -26,7 +27,7 @@ from tests.system.releases.projects import Project
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[3]
-GUIDE = (ROOT / "docs/otp/deploy.md").read_text()
+GUIDE = (ROOT / "docs/otp/deploy.md").read_text(encoding="utf-8")
 HASH = re.compile(r"\b[0-9a-f]{7,8}\b")
 SERVER = f"""#!{sys.executable} -S
 import os, socket
@@ -72,13 +73,24 @@ def blocks(heading, language):
     return found
 
 
+def failed_screen(project, words):
+    """Returns what a terminal shows. Like the page, it keeps only the last line of a traceback."""
+    command = [sys.executable, "-m", "otp", *words]
+    env = project.env | {"PYTHONIOENCODING": "utf-8"}
+    code, lines = on_terminal(command, 100, cwd=project.folder, env=env)
+    assert code == 1, lines
+    return re.sub(r"(  │ .*\n)+(?=  │ )", "  │ ...\n", "".join(f"{line}\n" for line in lines))
+
+
 def type_commands(project, heading):
     for step in re.split(r"^\$ ", "".join(blocks(heading, "console")), flags=re.M)[1:]:
         command, _, shown = step.partition("\n")
         program, *words = shlex.split(command)
-        if program == "otp":
+        if "\nerror: " in shown:
+            printed = failed_screen(project, words)
+        elif program == "otp":
             done = project.otp(*words)
-            assert done.returncode == ("otp deploy:" in shown), done.stderr
+            assert done.returncode == 0, done.stderr
             printed = done.stdout + done.stderr
         else:
             printed = shell(project, command)
