@@ -75,3 +75,22 @@ class Singletons(Protocol):
 
     def tree_changed(self) -> None:
         """Children may have started, exited or changed."""
+
+
+class Upgrading(Protocol):
+    """Keeps programs running while their supervisors stop and start: see `otp.upgrade`."""
+
+    def keeps(self, process: ChildProcess) -> bool:
+        """Whether this process is to be set aside instead of stopped."""
+
+    def set_aside(self, process: ChildProcess) -> None:
+        """Takes a process that it `keeps`. The next spawn at its address takes it back."""
+
+    def restore(self, supervisor: RunningSupervisor) -> None:
+        """Tells a new supervisor what had become of its idle children."""
+
+    def skips_start(self, address: str) -> bool:
+        """Whether this child was idle before the upgrade. That holds for one start only."""
+
+    def excuses_failed_start(self, process: ChildProcess, reason: Reason) -> bool:
+        """Whether the supervisor is to start without this child, instead of failing."""

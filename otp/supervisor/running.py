@@ -441,6 +441,16 @@ class Child:
         if self.parent is not None:
             self.parent._last_exit[self.id] = FINISHED
 
+    def mark_stopped(self) -> None:
+        """A request had stopped it before the node was upgraded."""
+        if self.parent is not None:
+            self.parent._paused.add(self.id)
+
+    def mark_exited(self, last_exit: str) -> None:
+        """Its last process had exited before the node was upgraded."""
+        if self.parent is not None:
+            self.parent._last_exit[self.id] = last_exit
+
     # These two take effect at once. As inputs, they would come after those that wait.
 
     def set_standby(self, is_standby: bool) -> None:

@@ -12,7 +12,9 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from otp.client.control_connection import ControlConnection
 from otp.client.origin import OTP_VERSION, Origin
+from otp.client.upgradable import RESTART, USE_UPGRADE, obstacle, version_order
 from otp.core.requests import Condition, Declared, ProcessInfo
 from otp.core.states import exit_kind, state_name
 from otp.core.system.safe_paths import open_regular
@@ -86,22 +88,39 @@ def env_conditions(
         yield Condition("changed_env", text)
 
 
-def version_conditions(declared: Declared) -> Iterator[Condition]:
+def version_conditions(
+    declared: Declared, control: ControlConnection | None = None
+) -> Iterator[Condition]:
     """Compares the node's version of otp with its own installation, and then with this command."""
     origin = Origin.of(declared.fixed)
     if origin is None:
         return
 
     runs = f"the node runs otp {origin.otp_version}"
-    installed = _installed_version(origin)
+    installed = installed_version(origin)
     if installed != origin.otp_version:
-        yield Condition("newer_otp", f"{runs}, but {installed} is installed; restart the node")
-    elif _order(OTP_VERSION) > _order(origin.otp_version):
+        how = _way_to_version(control, declared, installed)
+        if how == USE_UPGRADE and version_order(installed) < version_order(origin.otp_version):
+            how = "use `otp upgrade --downgrade`"
+        yield Condition("newer_otp", f"{runs}, but {installed} is installed; {how}")
+    elif version_order(OTP_VERSION) > version_order(origin.otp_version):
         text = f"{runs}, but this command is {OTP_VERSION}, from another installation"
-        yield Condition("newer_otp", f"{text}; upgrade the node's otp, and restart the node")
+        how = _way_to_version(control, declared, OTP_VERSION)
+        if how == RESTART:
+            how = f"upgrade the node's otp, and {RESTART}"
+        yield Condition("newer_otp", f"{text}; {how}")
 
 
-def _installed_version(origin: Origin) -> str:
+def _way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:
+    if obstacle(declared, version):
+        return RESTART
+    # Only here: a program of an earlier version has the old requests, if it loads this file late.
+    from otp.client.control.upgrade import way_to_version
+
+    return way_to_version(control, declared, version)
+
+
+def installed_version(origin: Origin) -> str:
     """Returns the version that the node would import at its next start, without running code."""
     for folder in origin.path:
         file = os.path.join(origin.cwd, folder, "otp", "__init__.py")
@@ -110,12 +129,6 @@ def _installed_version(origin: Origin) -> str:
                 return found[1].decode()
     # An editable installation need not be on the search path.
     return OTP_VERSION if origin.executable == sys.executable else origin.otp_version
-
-
-def _order(version: str) -> tuple[list[int], bool]:
-    """A sort key, by which 0.9.0.dev0 comes before 0.9.0, and that before 0.10.0."""
-    numbers, *suffix = re.split(r"[^\d.]", version)
-    return [int(number) for number in numbers.split(".") if number], not suffix
 
 
 def _children(paths: Sequence[str]) -> str:

@@ -202,7 +202,7 @@ def _file_conditions(
             control, declared, file, started=started, is_updating=is_updating
         )
     if is_whole:
-        yield from version_conditions(declared)
+        yield from version_conditions(declared, control)
     if is_whole and not is_updating:
         yield from env_conditions(declared, rows, can_reload=bool(file))
 

@@ -53,7 +53,7 @@ def tree_conditions(
     # Flags and `otp scale` also make a node differ from its file.
     if is_updating or is_upgraded or not any(_is_written(one, started) for one in files):
         return
-    if _differs(declared, tree):
+    if differs(declared, tree):
         text = f"{file} has changed since it was loaded; see `otp diff`, then reload or deploy"
         yield Condition("changed_tree", text)
     for text in production_notes(declared, tree) + option_notes(declared, tree.node):
@@ -86,7 +86,7 @@ def _is_as_loaded(file: str, started: float) -> bool:
     return False
 
 
-def _differs(declared: Declared, tree: Supervisor) -> bool:
+def differs(declared: Declared, tree: Supervisor) -> bool:
     """Whether a reload would change anything, unless that is only because of new code."""
     from msgspec.structs import replace
 

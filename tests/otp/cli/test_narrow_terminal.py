@@ -30,6 +30,7 @@ FAILING = {
     "stop": f"web {NODE}",
     "import": FILE,
     "install-service": f"--print {FILE}",
+    "upgrade": NODE,
     "test-alert": NODE,
     "schema": "--an-option-that-it-does-not-have",
     "completion": "powershell",

@@ -1,0 +1,137 @@
+"""Does for `otp upgrade` all that `otp run` does before it becomes the node.
+
+The command runs it as `python -m otp.cli.upgrade_job FD`, with the node's variables and in the
+node's folder, since the tree depends on both. The file FD has the `Order`, and gets the `Prepared`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import os
+import signal
+import sys
+from contextlib import closing
+
+import msgspec
+from msgspec.structs import replace
+
+from otp.cli.command import UsageError
+from otp.cli.run import completed, file_words, node_name, tree_of
+from otp.client import start
+from otp.client.control.run_options import RunOptions
+from otp.client.control.tree_file import differs
+from otp.client.control_connection import ControlConnection
+from otp.client.fixed_options import changed_options
+from otp.client.origin import OTP_VERSION, Origin, changed_variables
+from otp.client.run_dir import NODE_DIR
+from otp.client.upgradable import Launch, moves_run_dir, needing_restart
+from otp.core import importer, marker
+from otp.core.errors import OtpError, Problem, SpecError
+from otp.core.requests import Declared, GetDeclared
+from otp.core.tree import LogConfig
+from otp.node.logger import make_log_folder
+from otp.spec.tree import LogOptions, NodeOptions
+from otp.upgrade.handover import Version
+
+
+class Order(msgspec.Struct, frozen=True):
+    """The job ends itself after `seconds`, in case the command is killed while an import hangs.
+
+    `version` is the command's version of otp.
+    """
+
+    run_dir: str
+    seconds: float
+    version: str
+
+
+class Prepared(msgspec.Struct, frozen=True):
+    """The encoded `Version`, or else the `mistakes` in the tree, or a `refusal` and its remedy."""
+
+    version: bytes = b""
+    notes: list[str] = []
+    mistakes: list[Problem] = []
+    refusal: str = ""
+    remedy: str = ""
+
+
+def prepare(order: Order) -> Prepared:
+    """Loads the node's tree again, and makes the configuration for this version from it."""
+    run_dir = order.run_dir
+    if order.version != OTP_VERSION:
+        refusal = f"the node's PYTHONPATH leads to otp {OTP_VERSION}, and not to {order.version}"
+        return Prepared(refusal=refusal, remedy="restart the node with another PYTHONPATH")
+
+    with closing(ControlConnection.of(run_dir)) as control:
+        declared: Declared = control.ask(GetDeclared(as_started=True))
+    origin = Origin.of(declared.fixed)
+    launch = Launch.of(declared.fixed)
+    mark = marker.read(run_dir)
+    if origin is None or launch is None or mark is None:
+        raise OtpError(f"{run_dir} is no longer the run directory of this node")
+
+    environ = dict(os.environ)
+    arguments = argparse.Namespace(file=origin.source, tree=origin.tree)
+    tree = tree_of(arguments)
+    options = tree.node or NodeOptions()
+
+    fields = needing_restart(declared, options, changed_options(declared, options))
+    if moves_run_dir(options, run_dir):
+        fields.append("run_dir")
+    if fields:
+        names = ", ".join(f"node.{field}" for field in fields)
+        refusal = f"running programs cannot follow this change of {names}"
+        return Prepared(refusal=refusal, remedy="undo it, or restart the node")
+    if differs(declared, tree):
+        refusal = f"{origin.source} differs from the running tree"
+        return Prepared(refusal=refusal, remedy="see `otp diff`, and use `otp reload` first")
+
+    run_options = RunOptions.of(declared.fixed)
+    config = start.make_config(
+        run_options.applied_to(tree),
+        log=launch.log,
+        saves_code=True,
+        name=mark.name,
+        logs=options.logs or LogOptions(),
+        file=mark.file,
+        is_project=mark.is_project,
+        reload=file_words(arguments) if launch.reloads else (),
+        in_use=run_dir,
+    )
+    config = replace(config, detached=launch.detached, is_unnamed=launch.is_unnamed)
+    config = completed(config, arguments, run_options, changed_variables(environ, os.environ))
+    try:
+        make_log_folder(config.logs or LogConfig())
+    except OSError as error:
+        return Prepared(refusal=str(error), remedy="correct `logs.dir` under `node:`")
+
+    notes = []
+    if node_name(tree) not in (None, mark.name):
+        notes.append(f"the node keeps the name {mark.name} until it restarts")
+    version = Version.here(config, importer.with_python_path() | {NODE_DIR: run_dir})
+    return Prepared(msgspec.msgpack.encode(version), notes)
+
+
+def main() -> None:
+    """Replaces the order in the file by the answer."""
+    with os.fdopen(int(sys.argv[1]), "r+b") as file:
+        file.seek(0)
+        order = msgspec.msgpack.decode(file.read(), type=Order)
+        signal.alarm(math.ceil(order.seconds))
+        importer.restore_python_path()
+        try:
+            prepared = prepare(order)
+        except SpecError as error:
+            prepared = Prepared(mistakes=error.problems)
+        except (OtpError, OSError, UsageError) as error:
+            prepared = Prepared(refusal=str(error))
+
+        file.seek(0)
+        file.truncate()
+        file.write(msgspec.msgpack.encode(prepared))
+
+
+if __name__ == "__main__":
+    main()
+    os._exit(0)  # an import may have started a thread that never ends

@@ -1,0 +1,121 @@
+"""Finds what a running tree could not carry over to the next version.
+
+The next version starts what a reboot would start, and takes each running program for the one that
+it would have started. It runs no migration. Whatever makes that untrue is refused.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from pathlib import Path
+
+from otp.core.requests import UpgradeRefusal
+from otp.core.tree import WireChild, walk
+from otp.releases import store
+from otp.spec.diff import is_awaited, is_job
+from otp.spec.replicas import expanded
+from otp.supervisor.events import ChildEntry
+from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.spawner import ChildProcess, ProcessState
+from otp.supervisor.started_with import what_changed
+from otp.supervisor.supervisor import SupervisorRunner
+
+
+def undeployed_code(supervisors: SupervisorRunner) -> UpgradeRefusal | None:
+    """Refuses if the disk has other code than the tree runs."""
+    releases = supervisors.releases
+    assert releases is not None, "every node of `otp run` has releases"
+    current = releases.table.current
+    code = current.code
+
+    if releases.link and os.path.realpath(releases.link) != code.folder:
+        cause = f"{releases.link} no longer leads to {code.folder}"
+        return UpgradeRefusal(cause, "restore the link", needs_deploy=True)
+    if releases.table.is_mixed:
+        return UpgradeRefusal("the children run different releases", "", needs_deploy=True)
+
+    specs = [spec for _, spec, _ in walk(supervisors.tree) if isinstance(spec, WireChild)]
+    uses_sources = any(spec.kind != "program" or is_awaited(spec) for spec in specs)
+    if not (code.file and uses_sources):
+        return None
+    try:
+        changed = _changed_source(code.file)
+    except OSError as error:
+        cause = f"cannot compare the running code with {error.filename}: {error.strerror}"
+        return UpgradeRefusal(cause, "restart the node instead")
+    if changed:
+        cause = f"{changed} has changed, and an upgrade deploys no code"
+        return UpgradeRefusal(cause, "restore the file", needs_deploy=True)
+    return None
+
+
+def _changed_source(archive: str) -> str:
+    """Returns a saved source that differs from its file, or "". Raises OSError."""
+    with closing(store.Archive(archive)) as saved:
+        for path in saved.index.files:
+            if not os.path.isfile(path) or Path(path).read_bytes() != saved.read(path):
+                return path
+    return ""
+
+
+def unsettled_child(supervisors: SupervisorRunner) -> UpgradeRefusal | None:
+    """Refuses if a child is in a state that the handover cannot describe."""
+    declared = {address for address, _, _ in walk(expanded(supervisors.tree))}
+    roots = [root for root in supervisors.roots if not root.internal]
+    for supervisor in supervisors.all(roots):
+        for entry in supervisor.entries():
+            if refusal := _refusal_for(supervisors, supervisor, entry, declared):
+                return refusal
+    return None
+
+
+def _refusal_for(
+    supervisors: SupervisorRunner,
+    supervisor: RunningSupervisor,
+    entry: ChildEntry,
+    declared: set[str],
+) -> UpgradeRefusal | None:
+    spec = supervisor.spec
+    process = supervisor.process_of(entry)
+    path = supervisor.path_of(entry.id)
+    address = supervisor.address_of(entry.id)
+
+    is_task = spec.strategy == "simple_one_for_one" and process and not process.spec.command
+    if spec.per_key or is_task:
+        return None  # keys and tasks end, as in any restart
+    if entry.state != "undefined" and address not in declared:
+        cause = f"{path} is not in the tree's file, so it would be lost"
+        return UpgradeRefusal(cause, f"use `otp stop {address}` first")
+    if process is not None and (refusal := _refusal_for_process(supervisors, process)):
+        return refusal
+
+    # After the upgrade, a request starts the child. Only `give_up` repeats such a start.
+    retries = spec.give_up and spec.strategy == "one_for_one" and supervisor.has_started
+    may_retry = retries and entry.type != "supervisor"
+    if entry.waits or (entry.state == "restarting" and not may_retry):
+        remedy = f"repair it, or use `otp stop {address}` first"
+        return UpgradeRefusal(f"{path} is waiting for its start", remedy, may_pass=True)
+    return None
+
+
+def _refusal_for_process(
+    supervisors: SupervisorRunner, process: ChildProcess
+) -> UpgradeRefusal | None:
+    path = process.path
+    if process.state is not ProcessState.STARTED:
+        remedy = f"wait for it, or use `otp stop {process.address}` first"
+        return UpgradeRefusal(f"{path} is starting or stopping", remedy, may_pass=True)
+
+    is_program = process.spec.kind == "program"
+    if is_job(process.spec) and not is_program:
+        cause = f"{path} is a Python job, which an upgrade would cut short"
+        return UpgradeRefusal(cause, "wait until it has finished", may_pass=True)
+    if is_job(process.spec) or not is_program:
+        return None
+
+    fresh = supervisors.launcher.next_spec(process.declared, process.address)
+    if change := what_changed(process, fresh):
+        remedy = f"use `otp restart {process.address}` first"
+        return UpgradeRefusal(f"{path} is out of date ({change})", remedy)
+    return None
