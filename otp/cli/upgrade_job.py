@@ -23,7 +23,7 @@ from otp.client.control.run_options import RunOptions
 from otp.client.control.tree_file import differs
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import changed_options
-from otp.client.origin import OTP_VERSION, Origin, changed_variables
+from otp.client.origin import Origin, changed_variables
 from otp.client.run_dir import NODE_DIR
 from otp.client.upgradable import Launch, moves_run_dir, needing_restart
 from otp.core import importer, marker
@@ -36,14 +36,10 @@ from otp.upgrade.handover import Version
 
 
 class Order(msgspec.Struct, frozen=True):
-    """The job ends itself after `seconds`, in case the command is killed while an import hangs.
-
-    `version` is the command's version of otp.
-    """
+    """The job ends itself after `seconds`, in case the command is killed while an import hangs."""
 
     run_dir: str
     seconds: float
-    version: str
 
 
 class Prepared(msgspec.Struct, frozen=True):
@@ -56,13 +52,8 @@ class Prepared(msgspec.Struct, frozen=True):
     remedy: str = ""
 
 
-def prepare(order: Order) -> Prepared:
+def prepare(run_dir: str) -> Prepared:
     """Loads the node's tree again, and makes the configuration for this version from it."""
-    run_dir = order.run_dir
-    if order.version != OTP_VERSION:
-        refusal = f"the node's PYTHONPATH leads to otp {OTP_VERSION}, and not to {order.version}"
-        return Prepared(refusal=refusal, remedy="restart the node with another PYTHONPATH")
-
     with closing(ControlConnection.of(run_dir)) as control:
         declared: Declared = control.ask(GetDeclared(as_started=True))
     origin = Origin.of(declared.fixed)
@@ -121,7 +112,7 @@ def main() -> None:
         signal.alarm(math.ceil(order.seconds))
         importer.restore_python_path()
         try:
-            prepared = prepare(order)
+            prepared = prepare(order.run_dir)
         except SpecError as error:
             prepared = Prepared(mistakes=error.problems)
         except (OtpError, OSError, UsageError) as error:

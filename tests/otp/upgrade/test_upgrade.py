@@ -1,0 +1,276 @@
+"""`otp upgrade` keeps programs running, whether it succeeds or fails."""
+
+import json
+import socket
+import subprocess
+import sys
+import time
+
+import pytest
+
+from otp.testing import eventually
+from tests.otp.upgrade.shops import APP, COMMAND_SECONDS_MAX, DB, SLEEP, WORKER
+from tests.support.terminal import on_terminal
+
+SERVER = """
+import itertools, os, socket, threading, time
+address = os.environ["NOTIFY_SOCKET"]
+manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+manager.connect("\\0" + address[1:] if address[0] == "@" else address)
+listener = socket.socket(fileno=3)
+
+def serve():
+    while True:
+        with listener.accept()[0] as client:
+            client.sendall(b"%d" % os.getpid())
+
+threading.Thread(target=serve, daemon=True).start()
+manager.send(b"READY=1")
+for number in itertools.count():
+    manager.send(b"STATUS=serving")  # raises if the socket has closed
+    os.write(1, b"%d\\n" % number)
+    time.sleep(0.01)
+"""
+
+
+def test_programs_keep_their_pids_sockets_and_output(shop, home):
+    path = str(home.parent / "web.sock")
+    web = f"{{id: web, command: [{sys.executable}, server.py], socket: {path}, ready: notify}}"
+    children = "{id: migrate, command: [sh, -c, 'echo ran >> ran'], ready: exit}", web, WORKER
+    shop.write("server.py", SERVER)
+    before = shop.run(*children, node="logs: {dir: logs}")
+    worker = shop.rows()["shop/worker"]["pid"]
+    shop.declare(*children, node="logs: {dir: logs}, heartbeat: 7")
+
+    result = json.loads(shop.must("upgrade", "--json"))
+
+    assert (result["kept"], result["problem"]) == (1, "")
+    assert shop.pids() == before
+    assert shop.rows()["shop/worker"]["pid"] not in (0, worker)
+    assert (shop.folder / "ran").read_text() == "ran\n"
+    assert shop.must("status", "--strict") == "all is well\n"
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(COMMAND_SECONDS_MAX)
+        client.connect(path)
+        assert int(client.recv(100)) == before["shop/web"]
+
+    shop.must("stop")
+    entries = map(json.loads, (shop.folder / "logs/shop@web.log").read_text().splitlines())
+    numbers = [int(entry["line"]) for entry in entries if entry["stream"] == "stdout"]
+    assert numbers == list(range(len(numbers)))
+    logs = "".join(file.read_text() for file in shop.folder.glob("logs/*.log"))
+    assert "upgraded; this is otp" in logs
+    assert "did not stop cleanly" not in logs
+
+
+@pytest.mark.long
+def test_status_reload_and_diff_name_the_command_only_if_it_would_work(shop):
+    shop.run(DB)
+
+    shop.declare(DB, node="logs: {dir: new}")
+    assert "use `otp upgrade`" in shop.must("status", "--strict")
+    assert "use `otp upgrade`" in shop.must("reload")
+    assert "use `otp upgrade`" in shop.otp("diff").stderr
+
+    shop.declare(DB, node="heartbeat: 7, logs: {output: inherit}")
+    for text in (shop.must("status"), shop.must("reload"), shop.otp("diff").stderr):
+        assert "restart the node" in text
+        assert "otp upgrade" not in text
+
+
+@pytest.mark.long
+def test_logs_follow_a_new_folder(shop):
+    counter = "{id: count, command: [sh, -c, 'while sleep 0.1; do cat word; done']}"
+    shop.write("word", "before\n")
+    shop.run(counter, node="logs: {dir: old}")
+    shop.declare(counter, node="logs: {dir: new}")
+
+    shop.must("upgrade")
+
+    shop.write("word", "after\n")
+    eventually(lambda: "after" in shop.must("logs", "count"))
+
+
+@pytest.mark.long
+def test_an_installation_in_place_is_noted_and_applied(shop):
+    shop.python = shop.install("old", "1.0.0")
+    before = shop.run(DB, WORKER)
+    shop.install("old", "1.1.0")
+    assert "1.1.0 is installed; use `otp upgrade`" in shop.must("status")
+    assert "use `otp upgrade`" in shop.otp("deploy").stderr
+
+    assert "now runs otp 1.1.0" in shop.must("upgrade")
+
+    assert shop.pids() == before
+    assert shop.must("status", "--strict") == "all is well\n"
+    shop.must("deploy")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["init", "crash", "hang"])
+def test_a_failed_worker_brings_the_old_version_back(shop, fault):
+    shop.python = shop.install("old", "1.0.0")
+    before = shop.run(DB, WORKER, f"{{id: last, {SLEEP}}}")
+    shop.write("fault", fault)
+
+    done = shop.otp("upgrade", "--json", "--timeout", "6", python=shop.install("new", "1.1.0"))
+
+    result = json.loads(done.stdout)
+    assert done.returncode == 1
+    assert (result["version"], result["undone"], result["child"]) == ("1.0.0", True, "shop/worker")
+    assert shop.pids() == before
+    assert shop.rows()["shop/worker"]["status"] == "running"
+
+
+@pytest.mark.long
+def test_a_terminal_gets_the_layout_of_a_failure(shop):
+    shop.python = shop.install("old", "1.0.0")
+    shop.run(DB, WORKER)
+    shop.python = shop.install("new", "1.1.0")
+    shop.write("fault", "init")
+
+    code, lines = on_terminal(shop.command("upgrade"), 100, cwd=shop.folder)
+
+    screen = "\n".join(lines)
+    assert code == 1
+    assert "error: shop/worker did not start" in screen
+    assert "state: the node has returned to otp" in screen
+    assert "fix the cause, and repeat `otp upgrade`" in screen
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["init", "hang"])
+def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
+    shop.python = shop.install("same", "1.0.0")
+    before = shop.run(DB, WORKER, f"{{id: last, {SLEEP}}}")
+    shop.install("same", "1.1.0")
+    shop.write("fault", fault)
+
+    done = shop.otp("upgrade", "--timeout", "6")
+
+    assert done.returncode == 1
+    assert "stays on otp 1.1.0" in done.stderr
+    assert shop.pids() == before
+
+
+@pytest.mark.long
+def test_a_taken_metrics_port_is_undone(shop):
+    before = shop.run(DB)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        shop.declare(DB, node=f"metrics: '127.0.0.1:{taken.getsockname()[1]}'")
+
+        done = shop.otp("upgrade")
+
+    assert done.returncode == 1
+    assert "has returned to" in done.stderr
+    assert shop.pids() == before
+
+
+@pytest.mark.long
+def test_ps_and_status_tell_the_truth_while_a_worker_is_slow_to_stop(shop):
+    slow = "{id: worker, start: 'app:Worker', shutdown: 60}"
+    job = "{id: job, command: [sh, -c, 'echo ran >> ran; until [ -e held ]; do sleep 0.1; done'], "
+    job += "autostart: false, restart: temporary, schedule: '0 0 1 1 *'}"
+    shop.run(job, slow, DB, f"{{id: group, children: [{DB}]}}")
+    shop.must("start", "job")
+    before = shop.pids()
+    shop.write("hold", "")
+
+    with subprocess.Popen(shop.command("upgrade"), cwd=shop.folder) as command:
+        try:
+            eventually((shop.folder / "held").exists, within=COMMAND_SECONDS_MAX)
+            rows = shop.rows()
+            status = shop.otp("status").stdout
+            tree = shop.must("tree")
+            second = shop.otp("upgrade").stderr
+            restart = shop.otp("restart", "db", "--rolling")
+        finally:
+            command.kill()  # the node needs no command
+            (shop.folder / "hold").unlink()
+
+    for path in ("shop/db", "shop/group/db"):
+        assert (rows[path]["status"], rows[path]["pid"]) == ("running", before[path])
+    assert "an upgrade is under way" in status
+    assert "group" in tree
+    assert "another upgrade is under way" in second
+    assert restart.returncode == 1
+    eventually(lambda: "upgraded; this is otp" in shop.otp("events").stdout)
+    assert shop.pids() == before | {"shop/job": 0}
+    assert (shop.folder / "ran").read_text() == "ran\n"  # it has ended during the shutdown
+
+
+@pytest.mark.long
+def test_stopped_and_started_children_stay_so(shop):
+    shop.run(DB, f"{{id: by-hand, {SLEEP}, autostart: false}}")
+    shop.must("stop", "db")
+    shop.must("start", "by-hand")
+    before = shop.pids()
+
+    shop.must("upgrade")
+
+    assert shop.pids() == before
+    assert "stopped on request: db" in shop.otp("status").stdout
+
+
+@pytest.mark.long
+def test_a_crash_loop_and_recycling_do_not_prevent_it(shop):
+    loop = "{id: loop, command: [sh, -c, 'echo >> tries; sleep 0.1; exit 1']}"
+    recycled = "{id: queue, command: [sh, -c, 'echo >> runs; sleep 1.1'], recycle: true}"
+    before = shop.run(DB, loop, recycled, node="logs: {dir: logs}", root="production: true")
+
+    shop.must("upgrade")
+
+    assert shop.pids()["shop/db"] == before["shop/db"]
+    for file in (shop.folder / "tries", shop.folder / "runs"):
+        file.unlink()
+        eventually(file.exists, within=COMMAND_SECONDS_MAX)
+
+
+@pytest.mark.long
+def test_a_running_job_is_not_reported_as_lost(shop):
+    shop.run(DB, f"{{id: job, {SLEEP}, schedule: '0 0 1 1 *', success_within: 400d}}")
+    shop.must("start", "job")
+    before = shop.pids()
+
+    shop.must("upgrade")
+
+    assert shop.pids() == before
+    assert "lost" not in shop.must("status", "--jobs")
+
+
+@pytest.mark.long
+@pytest.mark.very_long
+def test_a_job_that_becomes_due_meanwhile_runs_once(shop):
+    job = "{id: job, command: [sh, -c, 'echo $(($(date +%s) / 60)) >> ran'], schedule: '* * * * *'}"
+    shop.run(job, "{id: worker, start: 'app:Worker', shutdown: 100}")
+    shop.write("hold", "")
+
+    with subprocess.Popen(shop.command("upgrade", "--timeout", "100"), cwd=shop.folder) as command:
+        try:
+            eventually((shop.folder / "held").exists, within=COMMAND_SECONDS_MAX)
+            shop.write("ran", "")
+            due = (time.time() // 60 + 1) * 60
+            eventually(lambda: time.time() > due + 1, within=COMMAND_SECONDS_MAX)
+        finally:
+            (shop.folder / "hold").unlink()
+        assert command.wait(COMMAND_SECONDS_MAX) == 0
+
+    eventually((shop.folder / "ran").read_text)
+    assert len((shop.folder / "ran").read_text().split()) == 1
+
+
+@pytest.mark.long
+def test_workers_get_the_folder_of_the_deployed_release(shop):
+    shop.declare(DB, WORKER, node=f"name: shop, release: {shop.folder}/current")
+    for name in "ab":
+        shop.write(f"{name}/app.py", APP)
+        shop.write(f"{name}/supervisors.yaml", (shop.folder / "supervisors.yaml").read_text())
+    (shop.folder / "supervisors.yaml").unlink()
+    (shop.folder / "app.py").unlink()
+    shop.link("a")
+    shop.must("run", "-d", "supervisors.yaml", cwd="current")
+    shop.must("deploy", "--name", "shop", "b")
+
+    shop.must("upgrade", "--name", "shop")
+
+    assert str(shop.folder / "b") in shop.must("call", "--name", "shop", "worker", "folder")
