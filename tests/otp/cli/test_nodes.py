@@ -40,6 +40,7 @@ ASKING = {
     "deploy": [],
     "rollback": [],
     "test-alert": [],
+    "upgrade": [],
     "jobs": [],
 }
 OTHERS = {"run", "exec", "check", "schema", "import", "install-service", "certs", "completion"}

@@ -58,13 +58,13 @@ def test_an_error_says_that_the_old_process_wrote_to_the_same_log(project):
     assert "last output of the old and the new process: " in error and "oops" in error
 
 
-def test_a_reload_ends_with_the_need_for_a_restart(project):
+def test_a_reload_ends_with_the_need_for_an_upgrade(project):
     web = {"id": "web", "command": SLEEP}
     project.run(web)
     project.tree(web, node={"on_give_up": ["true"]})
     done = project.otp("reload")
     assert done.returncode == 0
-    assert done.stdout.splitlines()[-1].startswith("no changes to children; restart the node")
+    assert done.stdout.splitlines()[-1].startswith("no changes to children; use `otp upgrade`")
     project.tree(web | {"shutdown": "9s"})
     assert project.otp("reload").stdout.splitlines()[-1] == "done: 1 change"
 
