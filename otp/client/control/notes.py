@@ -114,7 +114,7 @@ def version_conditions(
 def _way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:
     if obstacle(declared, version):
         return RESTART
-    # Only here: a program of an earlier version has the old requests, if it loads this file late.
+    # Only here: a program of 0.8.0 that loads this file late has no such requests.
     from otp.client.control.upgrade import way_to_version
 
     return way_to_version(control, declared, version)

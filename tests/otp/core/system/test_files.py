@@ -31,6 +31,7 @@ EXCEPTIONS = {
     "ballot/server/backup_target.py": (1, "the restore syncs the whole folder"),
     "ballot/web/base/site_node.py": (1, "a folder for sockets"),
     "ballot/web/office/new_list.py": (1, "temporary"),
+    "otp/client/rehearsal.py": (3, "scratch files of a private node, in a temporary folder"),
     "otp/copies/records.py": (1, "SQLite writes and syncs the file"),
     "otp/copies/scrubber.py": (1, "without this marker, it only scrubs again"),
     "otp/copies/sleeping_files.py": (1, "an empty mark is the same as none"),
