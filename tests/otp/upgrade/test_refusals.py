@@ -225,5 +225,4 @@ def test_a_running_update(shop):
 def test_a_job_that_waits_for_its_random_delay(shop):
     shop.run("{id: job, command: ['true'], schedule: '* * * * *', random_delay: 59}")
     with closing(ControlConnection.of(running()[0].run_dir)) as control:
-        eventually(lambda: control.ask(upgrade.Upgrade()), within=200)
-        assert "random_delay" in control.ask(upgrade.Upgrade()).cause
+        eventually(lambda: "random_delay" in str(control.ask(upgrade.Upgrade())), within=200)
