@@ -49,7 +49,7 @@ ALLOWED = {
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases SendTestAlert GetUnfinishedLines "
         "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers WhyNotReady "
-        "DismissFailure",
+        "DismissFailure Upgrade AwaitUpgrade",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
