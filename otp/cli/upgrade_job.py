@@ -7,11 +7,12 @@ node's folder, since the tree depends on both. The file FD has the `Order`, and 
 from __future__ import annotations
 
 import argparse
+import importlib
 import math
 import os
 import signal
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -101,6 +102,11 @@ def prepare(run_dir: str) -> Prepared:
     if node_name(tree) not in (None, mark.name):
         notes.append(f"the node keeps the name {mark.name} until it restarts")
     version = Version.here(config, importer.with_python_path() | {NODE_DIR: run_dir})
+
+    # A module that crashes its process must do so here, since the programs end with the zygote.
+    for module in () if config.python else config.preload:
+        with suppress(Exception):  # the zygote survives that
+            importlib.import_module(module)
     return Prepared(msgspec.msgpack.encode(version), notes)
 
 

@@ -127,8 +127,7 @@ class Upgrader:
         self._child = arrived.child if arrived else ""
         self._is_undone = bool(self._problem)
         self._waiting: list[Respond] = []
-        self.stop_is_due = False
-        """Somebody has told the node to stop. That waits until each program has a supervisor."""
+        self._stop_is_due = False
 
     @property
     def is_leaving(self) -> bool:
@@ -171,6 +170,17 @@ class Upgrader:
         if self.is_active:
             text = "an upgrade is under way; a program that exits may not restart until it ends"
             yield Condition("upgrading", text)
+
+    def stop_soon(self) -> None:
+        """Stops the node once each program has a supervisor, and waits for no worker's start."""
+        was_due = self._stop_is_due
+        self._stop_is_due = True
+        if was_due or self._arrived is None or self.is_leaving:
+            return
+        self._problem = self._problem or "the node is stopping"
+        self._arrived = replace(self._arrived, previous=None)
+        self._timeout = 0.0
+        self._reactor.after(RECHECK_SECONDS, self._time_is_up)
 
     def _result(self) -> UpgradeResult:
         return UpgradeResult(
@@ -286,7 +296,7 @@ class Upgrader:
             problem=self._problem,
             child=self._child,
         )
-        if self.stop_is_due:
+        if self._stop_is_due:
             os.kill(os.getpid(), signal.SIGTERM)
         self._spawner.restore_open_files()
         execute(handover)
@@ -311,9 +321,7 @@ class Upgrader:
             self._output.inherit(process, program.output)
             if program.notify is not None:
                 self._spawner.notify_sockets.inherit(process.serial, address, program.notify)
-            if program.status is None:
-                self._kept += 1
-            else:
+            if program.status is not None:
                 self._spawner.exited_before(process, program.status)
             if is_job(process.spec):
                 self._jobs.add(address)
@@ -416,6 +424,9 @@ class Upgrader:
         self._end()
 
     def _end(self) -> None:
+        if self._arrived is not None:
+            pids = {program.pid for program in self._arrived.programs.values()}
+            self._kept = sum(one.os_pid in pids for one in self._spawner.processes.values())
         self._arrived = None
         self._quiet.clear()
         self._supervisors.upgrade = None
@@ -432,14 +443,15 @@ class Upgrader:
         self._node.report_problem(f"{outcome}; this is otp {OTP_VERSION} ({sys.executable})")
         while self._waiting:
             self._waiting.pop()(self._result())
-        if self.stop_is_due:
+        if self._stop_is_due:
             self._node.stop()
 
     # ------------------------------------------------------------ see `Upgrading`
 
     def keeps(self, process: ChildProcess) -> bool:
-        # Without a way back, nobody would take the program again, so a stop is a real one.
-        if not self.is_leaving and self._way_back is None:
+        # Any other stop is a real one: by a request, by a strategy, or by a root that gives up.
+        goes_back = self._problem and self._way_back is not None
+        if not (self.is_leaving or goes_back):
             return False
         is_running = process.state is ProcessState.STARTED and not process.is_killed
         return is_running and process.spec.kind == "program"

@@ -274,3 +274,54 @@ def test_workers_get_the_folder_of_the_deployed_release(shop):
     shop.must("upgrade", "--name", "shop")
 
     assert str(shop.folder / "b") in shop.must("call", "--name", "shop", "worker", "folder")
+
+
+TRAPS_TERM = "{id: db, command: [sh, -c, 'trap \"touch term; exit\" TERM; sleep 600 & wait']}"
+SLOW_APP = """\
+import os, time, otp
+
+class Worker(otp.Actor):
+    def __init__(self) -> None:
+        while os.path.exists("slow"):
+            open("starting", "w").close()
+            time.sleep(0.02)
+"""
+
+
+def begin_slow_upgrade(shop, *children):
+    """Returns the command, once the new version is waiting for its worker to start."""
+    shop.write("app.py", SLOW_APP)
+    shop.run(*children, WORKER)
+    shop.write("slow", "")
+    command = subprocess.Popen(shop.command("upgrade"), cwd=shop.folder, stderr=subprocess.DEVNULL)
+    eventually((shop.folder / "starting").exists, within=COMMAND_SECONDS_MAX)
+    return command
+
+
+@pytest.mark.long
+def test_a_program_that_is_stopped_during_an_upgrade_really_stops(shop):
+    with begin_slow_upgrade(shop, f"{{id: data, children: [{TRAPS_TERM}]}}") as command:
+        shop.must("stop", "data/db")
+        has_stopped = (shop.folder / "term").exists()
+        (shop.folder / "slow").unlink()
+
+    assert has_stopped
+    assert command.returncode == 0
+
+
+@pytest.mark.long
+def test_a_stop_of_the_node_does_not_wait_for_a_worker_that_hangs(shop):
+    with begin_slow_upgrade(shop, TRAPS_TERM) as command:
+        shop.must("stop", "--timeout", "60")  # less than the timeout of the upgrade
+
+    assert (shop.folder / "term").exists()
+    assert command.returncode == 1
+
+
+@pytest.mark.long
+def test_a_preloaded_module_that_kills_its_process_is_refused(shop):
+    shop.run(DB)
+    shop.write("broken.py", "import os; os.kill(os.getpid(), 9)")
+    shop.declare(DB, node="preload: [broken]")
+
+    shop.refusal()
