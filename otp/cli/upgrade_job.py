@@ -12,7 +12,7 @@ import math
 import os
 import signal
 import sys
-from contextlib import closing, suppress
+from contextlib import closing
 
 import msgspec
 from msgspec.structs import replace
@@ -105,8 +105,11 @@ def prepare(run_dir: str) -> Prepared:
 
     # A module that crashes its process must do so here, since the programs end with the zygote.
     for module in () if config.python else config.preload:
-        with suppress(Exception):  # the zygote survives that
+        try:
             importlib.import_module(module)
+        except Exception as error:
+            refusal = f"cannot import {module}, which `node.preload` names: {error!r}"
+            return Prepared(refusal=refusal, remedy="repair or install that module")
     return Prepared(msgspec.msgpack.encode(version), notes)
 
 
