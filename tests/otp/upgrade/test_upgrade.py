@@ -154,6 +154,20 @@ def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
 
 
 @pytest.mark.long
+def test_the_node_outlives_a_zygote_that_dies_as_it_is_told_to_wait(shop):
+    shop.python = shop.install("old", "1.0.0")
+    new = shop.install("new", "1.1.0")
+    shop.edit("old", "zygote/zygote.py", r"self\._hold\(kept\)", "os.kill(os.getpid(), 9)")
+    before = shop.run(DB)
+
+    done = shop.otp("upgrade", python=new)
+
+    assert done.returncode == 1
+    assert "the zygote exited" in done.stderr
+    eventually(lambda: shop.pids().get("shop/db") not in (None, 0, before["shop/db"]), within=30)
+
+
+@pytest.mark.long
 def test_a_taken_metrics_port_is_undone(shop):
     before = shop.run(DB)
     with socket.create_server(("127.0.0.1", 0)) as taken:
