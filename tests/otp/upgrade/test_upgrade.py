@@ -168,6 +168,17 @@ def test_the_node_outlives_a_zygote_that_dies_as_it_is_told_to_wait(shop):
 
 
 @pytest.mark.long
+def test_a_program_that_dies_between_the_versions_does_not_count_as_kept(shop):
+    shop.python = shop.install("old", "1.0.0")
+    new = shop.install("new", "1.1.0")
+    kill = r"[os.kill(pid, 9) for pid in pids[:1]]; \g<0>"
+    shop.edit("old", "zygote/zygote.py", r"self\._send\(frames\.Hold\(\)\)", kill)
+    shop.run(DB, f"{{id: last, {SLEEP}}}")
+
+    assert json.loads(shop.must("upgrade", "--json", python=new))["kept"] == 1
+
+
+@pytest.mark.long
 def test_a_taken_metrics_port_is_undone(shop):
     before = shop.run(DB)
     with socket.create_server(("127.0.0.1", 0)) as taken:
