@@ -488,13 +488,11 @@ class Upgrader:
         self.failed(f"{process.path} did not start: {reason}", process.path)
         return True
 
-    # As a `ProcessOwner`, it only counts exits. The supervisor that takes a program back acts.
+    # As a `ProcessOwner`, it ignores exits. The supervisor that takes a program back hears of them.
 
     def process_started(self, process: ChildProcess) -> None: ...
     def process_ignored(self, process: ChildProcess) -> None: ...
-
-    def process_exited(self, process: ChildProcess, reason: Reason) -> None:
-        self._kept -= 1  # the waiting zygote reaps nothing, so the handover showed it as running
+    def process_exited(self, process: ChildProcess, reason: Reason) -> None: ...
 
 
 def _own_children(tree: WireSupervisor) -> Iterator[tuple[str, WireChild | WireSupervisor]]:
