@@ -64,7 +64,10 @@ def rehearse(environ: Mapping[str, str]) -> None:
 
 
 def _short_folder() -> str | None:
-    for folder in (os.environ.get("TMPDIR", ""), "/tmp", "/dev/shm"):
+    usual = ""
+    with suppress(FileNotFoundError):  # a read-only container may have only /dev/shm
+        usual = tempfile.gettempdir()
+    for folder in (usual, "/tmp", "/dev/shm"):
         if len(folder) <= FOLDER_CHARS_MAX and os.access(folder, os.W_OK):
             return folder
     return None

@@ -47,6 +47,7 @@ def update_outputs() -> Surface:
             _failure(otp)
             _cancellation(otp)
             _alerts(otp)
+            _upgrade(otp)
         _offline_rollback(otp)
     return otp.found
 
@@ -96,6 +97,13 @@ def _alerts(otp: Runner) -> None:
     otp.run("test-alert")
     (otp.folder / "alerts-fail").touch()
     otp.run("test-alert", "test-alert: the command fails")
+
+
+def _upgrade(otp: Runner) -> None:
+    write(otp.folder, worker_py=WORKER + "VERSION = 9\n")
+    otp.run("upgrade", "upgrade: undeployed code")
+    otp.run("deploy")
+    otp.run("upgrade")
 
 
 def _offline_rollback(otp: Runner) -> None:
