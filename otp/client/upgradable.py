@@ -24,7 +24,7 @@ _NEED_RESTART = ("cluster", "isolation", "listen", "peers", "python", "release")
 
 
 class Launch(msgspec.Struct, frozen=True):
-    """What `otp upgrade` must know about a node's `otp run`. It is part of the handover's format.
+    """The facts about a node's `otp run` that `otp upgrade` needs. Part of the handover's format.
 
     `unsupported` names an option of the node that rules an upgrade out. `reloads`: SIGHUP makes the
     node reload its file. The other fields are those of `NodeConfig`.

@@ -1,4 +1,4 @@
-"""Where a node continues after `otp upgrade`: `python -m otp.node.resume HANDOVER_FD`.
+"""Continues a node after `otp upgrade`: `python -m otp.node.resume HANDOVER_FD`.
 
 Only the previous version of the node executes this, in its own process. See `otp.upgrade`.
 """

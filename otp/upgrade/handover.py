@@ -1,4 +1,4 @@
-"""What a node passes to the version of otp that replaces it in the same process.
+"""The record that a node passes to the version of otp that replaces it in the same process.
 
 This is a stored format: see docs/stability.md. It names only what the kernel keeps across `execve`,
 and what no file knows. The new version builds everything else from the tree's file, as at any

@@ -52,7 +52,7 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
 class Node(Protocol):
-    """What an upgrade needs from the process around it."""
+    """The parts of the node's process that an upgrade needs."""
 
     def is_settled(self) -> bool:
         """Whether the node has started, is not stopping, and runs no update."""
