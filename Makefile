@@ -40,6 +40,8 @@ SOAK_LINKS ?= --round-trip 80 --jitter 20 --loss 1
 SOAK_VOTES ?= 100000
 # How many random deploys, rollbacks and kills `make soak` carries out.
 SOAK_DEPLOYS ?= 150
+# How many upgrades it disturbs with a kill.
+SOAK_UPGRADES ?= 200
 # How many simulated projects with broken releases it leads back to their last good release.
 SOAK_WAYS_BACK ?= 2000
 # How many steps with random commits `make soak` compares with a fresh Python, in each mode.
@@ -246,6 +248,9 @@ soak: $(READY)
 		|| failed="$$failed going-back"; \
 	$(BIN)/python -m tests.system.releases.random_commits --seed $$seed --steps $(SOAK_COMMITS) \
 		|| failed="$$failed commits"; \
+	$(BIN)/python -m tests.otp.upgrade.random_kills --seed $$seed --kills $(SOAK_UPGRADES) \
+		|| failed="$$failed upgrade-kills"; \
+	$(BIN)/python -m tests.otp.upgrade.planted_exceptions || failed="$$failed upgrade-exceptions"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \

@@ -8,7 +8,8 @@ import sys
 import pytest
 
 from otp.testing import eventually
-from tests.otp.upgrade.random_kills import SETTLE_SECONDS_MAX, Kill, run, started_round
+from tests.otp.upgrade.random_kills import run
+from tests.otp.upgrade.rounds import SETTLE_SECONDS_MAX, Kill, started_round
 
 pytestmark = pytest.mark.long
 
