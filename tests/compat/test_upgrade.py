@@ -1,0 +1,76 @@
+"""`otp upgrade` moves a running node of each release to today's code, or advises a restart.
+
+A release is tested from the moment that `make record-release` adds it to `releases.txt`.
+"""
+
+import json
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+import otp
+from tests.compat.releases import releases
+from tests.compat.sandbox import sandbox
+from tests.otp.upgrade.shops import DB, WORKER, Shop
+from tests.otp.upgrade.visitors import SITE, under_load
+from tests.support.earlier import ROOT, code_of
+from tests.support.ports import ports_in_a_row
+
+LAST_WITHOUT_UPGRADE = "b2cae459"  # 0.8.0
+WITH_UPGRADE = releases()[releases().index(LAST_WITHOUT_UPGRADE) + 1 :] or ["HEAD"]
+"""Until there is such a release, the last commit keeps the test in working order."""
+
+
+@pytest.fixture
+def shop():
+    with sandbox() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTHONPATH", raising=False)
+        shop = Shop(folder)
+        yield shop
+        shop.otp("stop")
+
+
+def install(shop: Shop, code: Path) -> None:
+    """Gives the shop an environment with the otp in this folder, or overwrites the one it has."""
+    shop.python = shop.install("old", "0")
+    (package,) = shop.base.glob("old/lib/*/site-packages/otp")
+    shutil.rmtree(package)
+    shutil.copytree(code / "otp", package)
+
+
+@pytest.mark.parametrize("is_in_place", [True, False], ids=["in place", "new environment"])
+@pytest.mark.parametrize("commit", WITH_UPGRADE)
+def test_a_node_of_a_release_is_upgraded_under_load(shop, commit, is_in_place):
+    port = ports_in_a_row(1)
+    gunicorn = f"[{sys.executable}, -m, gunicorn, --bind, 'fd://{{socket}}', wsgi]"
+    web = f"{{id: web, command: {gunicorn}, socket: '127.0.0.1:{port}', ready: notify}}"
+    shop.write("wsgi.py", SITE)
+    install(shop, code_of(commit, shop.base))
+    before = shop.run(DB, web, WORKER, root="production: true")
+
+    with under_load(port) as visitors:
+        if is_in_place:
+            install(shop, ROOT)
+        else:
+            shop.python = sys.executable
+        result = json.loads(shop.must("upgrade", "--json"))
+
+    assert (result["version"], result["python"]) == (otp.__version__, shop.python)
+    assert shop.pids() == before
+    assert shop.must("status", "--strict") == "all is well\n"
+    assert str(shop.folder) in shop.must("call", "worker", "folder")
+    shop.must("stop")
+    visitors.check_log(shop.must("logs", "web", "--json", "-n", "1000000"))
+
+
+def test_a_node_of_0_8_0_needs_one_last_restart(shop):
+    install(shop, code_of(LAST_WITHOUT_UPGRADE, shop.base))
+    shop.run(DB, WORKER)
+    install(shop, ROOT)
+
+    message = shop.refusal()
+
+    assert "otp 0.8.0" in message
+    assert "restart the node" in message
