@@ -29,6 +29,7 @@ BENCHMARKS: Final = (
         "site_jobs",
         "server",
         "deploys",
+        "upgrades",
         "releases",
         "durable",
         "singletons",

@@ -97,10 +97,10 @@ def otp_command(node: otp.Node, name: str, path: str) -> list[str]:
     return [*PYTHON, "otp", name, "--run-dir", node.run_dir, path]
 
 
-def run_command(command: list[str], exit_code: int = 0) -> None:
+def run_command(command: list[str], exit_code: int = 0, *, cwd: Path | None = None) -> None:
     """Runs a command. Raises RuntimeError if it has another exit code."""
     done = subprocess.run(
-        command, capture_output=True, text=True, timeout=COMMAND_S_MAX, check=False
+        command, cwd=cwd, capture_output=True, text=True, timeout=COMMAND_S_MAX, check=False
     )
     if done.returncode != exit_code:
         problem = f"exit code {done.returncode} instead of {exit_code}"

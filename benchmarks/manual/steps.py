@@ -27,6 +27,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "peers:durable": "full",
     "durable:etcd": "either",
     "deploys:web": "either",
+    "upgrades": "either",
     "on_demand": "full",
     "recovery:kills": "full",
     "recovery:cuts": "either",
@@ -45,7 +46,15 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "age": "full",
 }
 """Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
-SEPARATE: Final = ("cost", "peers:application", "tasks:variables", "forks", "sizes:plot", "age")
+SEPARATE: Final = (
+    "cost",
+    "peers:application",
+    "tasks:variables",
+    "forks",
+    "sizes:plot",
+    "age",
+    "upgrades",
+)
 """The tables of these steps name their own machine and load, so they can be renewed alone."""
 
 

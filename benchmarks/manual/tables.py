@@ -16,6 +16,7 @@ from benchmarks.peers import comparison
 from benchmarks.recovery import table as recovery
 from benchmarks.report import Machine, Row, markdown, number, table
 from benchmarks.support.web_clients import Requests
+from benchmarks.upgrades import TITLES
 
 QUIET_PERCENT_MAX: Final = 20
 TEXT_COLUMNS: Final = 140
@@ -137,6 +138,8 @@ def separate_tables(run: Run) -> dict[str, str]:
         results = [value for name, value in output.items() if name.startswith("age_")]
         growth = age_table(msgspec.convert(results, list[Aging]))
         blocks["age"] = f"{growth}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get("upgrades"):
+        blocks["upgrades"] = f"{_upgrades(run)}\n\n{_conditions_of(output)}"
     return blocks
 
 
@@ -193,6 +196,18 @@ def _deploys(run: Run) -> str:
         requests = msgspec.convert(run.figure("deploys:web", name), Requests)
         lost = f"{requests.lost:,} of {requests.sent:,}"
         cells.append((title, lost, _quantity(requests.slowest_ms, "ms")))
+    return markdown(cells)
+
+
+def _upgrades(run: Run) -> str:
+    found = msgspec.convert(run.figure("upgrades", "renewals"), dict[str, dict[str, Requests]])
+    cells = [
+        (f"{run.figure('upgrades', 'changes')} times", "child", "requests lost", "longest gap")
+    ]
+    for change, children in found.items():
+        for child, requests in children.items():
+            lost = f"{requests.lost:,} of {requests.sent:,}"
+            cells.append((TITLES[change], child, lost, _quantity(requests.gap_ms, "ms")))
     return markdown(cells)
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
+from itertools import pairwise
 from time import perf_counter, sleep
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
@@ -20,6 +21,23 @@ ANSWER_S_MAX: Final = 30.0
 RETRY_S: Final = 0.01  # after an error; a busy loop would take CPU from the restart
 
 Outcome: TypeAlias = Literal["answered", "repeated", "refused", "failed"]
+LOST: Final = ("refused", "failed")
+
+
+class Client(Protocol):
+    """Sends one request with each `get`."""
+
+    def get(self) -> Outcome: ...
+
+    def close(self) -> None: ...
+
+
+class Attempt(NamedTuple):
+    """One request. The times are those of `perf_counter`."""
+
+    outcome: Outcome
+    start: float
+    end: float
 
 
 class Requests(msgspec.Struct, frozen=True):
@@ -30,6 +48,8 @@ class Requests(msgspec.Struct, frozen=True):
     """
 
     slowest_ms: float
+    gap_ms: float = 0
+    """The longest time in which no client got an answer."""
     answered: int = 0
     repeated: int = 0
     refused: int = 0
@@ -91,19 +111,25 @@ def next_answer(port: int, other_than: bytes = b"") -> bytes:
 
 def under_load(port: int, action: Callable[[], None], *, keep_alive: bool = False) -> Requests:
     """Carries out `action` while clients send requests. Raises RuntimeError if it outlasts them."""
-    done, deadline = threading.Event(), perf_counter() + LOAD_S_MAX
+    return with_clients(lambda: WebClient(port, keep_alive=keep_alive), action)
 
-    def ask() -> list[tuple[Outcome, float]]:
-        results: list[tuple[Outcome, float]] = []
-        with closing(WebClient(port, keep_alive=keep_alive)) as client:
+
+def with_clients(new_client: Callable[[], Client], action: Callable[[], None]) -> Requests:
+    """As `under_load`, with clients of any kind."""
+    done, begun = threading.Event(), perf_counter()
+
+    def ask() -> list[Attempt]:
+        attempts: list[Attempt] = []
+        with closing(new_client()) as client:
             while not done.is_set():
-                if len(results) >= REQUESTS_MAX or (start := perf_counter()) > deadline:
-                    raise RuntimeError(f"the load on port {port} ended before the measurement")
+                start = perf_counter()
+                if len(attempts) >= REQUESTS_MAX or start > begun + LOAD_S_MAX:
+                    raise RuntimeError("the load ended before the measurement")
                 outcome = client.get()
-                results.append((outcome, perf_counter() - start))
-                if outcome in ("refused", "failed"):
+                attempts.append(Attempt(outcome, start, perf_counter()))
+                if outcome in LOST:
                     sleep(RETRY_S)
-        return results
+        return attempts
 
     with ThreadPoolExecutor(CLIENTS) as threads:
         clients = [threads.submit(ask) for _ in range(CLIENTS)]
@@ -111,6 +137,17 @@ def under_load(port: int, action: Callable[[], None], *, keep_alive: bool = Fals
             action()
         finally:
             done.set()
-    results = [result for client in clients for result in client.result()]
-    counts = Counter[str](outcome for outcome, _ in results)
-    return Requests(round(max(seconds for _, seconds in results) * 1e3, 1), **counts)
+    return summary([attempt for client in clients for attempt in client.result()])
+
+
+def summary(attempts: Sequence[Attempt]) -> Requests:
+    """Counts the attempts of all clients. A gap can also begin or end with the load."""
+    slowest = max(attempt.end - attempt.start for attempt in attempts)
+
+    moments = [attempt.end for attempt in attempts if attempt.outcome not in LOST]
+    moments.append(min(attempt.start for attempt in attempts))
+    moments.append(max(attempt.end for attempt in attempts))
+    gap = max(later - earlier for earlier, later in pairwise(sorted(moments)))
+
+    counts = Counter[str](attempt.outcome for attempt in attempts)
+    return Requests(round(slowest * 1e3, 1), round(gap * 1e3, 1), **counts)

@@ -16,7 +16,7 @@ import psutil
 import pytest
 
 from benchmarks import __main__ as everything
-from benchmarks import deploys, report
+from benchmarks import deploys, report, upgrades
 from benchmarks.age import __main__ as age
 from benchmarks.age.table import Aging
 from benchmarks.cost import __main__ as cost
@@ -32,7 +32,7 @@ from benchmarks.peers import comparison
 from benchmarks.recovery import __main__ as recovery
 from benchmarks.recovery import cuts, table
 from benchmarks.report import Row
-from benchmarks.support import etcd_client, versions
+from benchmarks.support import etcd_client, versions, web_clients
 from tests.repository import leaky_operation
 from tests.support import etcd
 
@@ -175,6 +175,7 @@ def saved_run(tmp_path, monkeypatch) -> Path:
     figures |= {name: dict.fromkeys(systems, 1.5) for name in comparison.LINES}
     for name in ("restarts", "broken", "circus", "supervisord"):
         figures[name] = {"slowest_ms": 1_500}
+    figures |= {"changes": 2, "renewals": {"upgrade": {"program": {"slowest_ms": 1_500}}}}
     figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
     figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
     figures["forks"] = dict.fromkeys(forks.LINES, [forks.Sample(1_500, 1_500, 1)] * 2)
@@ -400,6 +401,40 @@ def test_a_rollback_out_of_a_crash_loop_is_measured_under_load() -> None:
     assert duration.target == "<= 1.5 x"
     assert duration.floor > 0
     assert requests.target == "<= 0 requests"
+
+
+@pytest.mark.parametrize(
+    ("attempts", "gap_ms"),
+    [
+        ([("answered", 0, 1), ("refused", 1, 2), ("failed", 2, 4), ("answered", 4, 5)], 4_000),
+        ([("answered", 0, 3), ("answered", 0, 1), ("repeated", 1, 2)], 1_000),
+        ([("answered", 0, 1), ("refused", 1, 4)], 3_000),
+        ([("refused", 0, 2)], 2_000),
+    ],
+)
+def test_a_gap_lasts_until_any_client_gets_an_answer(attempts, gap_ms) -> None:
+    requests = web_clients.summary([web_clients.Attempt(*attempt) for attempt in attempts])
+    assert requests.gap_ms == gap_ms
+
+
+def test_only_a_program_must_lose_no_request_in_an_upgrade() -> None:
+    children = dict.fromkeys(("program", "actor"), web_clients.Requests(1, failed=1))
+    rows = upgrades.rows({"upgrade": children, "restart": children})
+    assert report.failures(rows) == [
+        "a target is missed: `otp upgrade`, program: refused or failed, of 1"
+    ]
+
+
+@pytest.mark.long
+def test_a_program_loses_requests_in_a_restart_but_not_in_an_upgrade(monkeypatch) -> None:
+    pytest.importorskip("gunicorn")
+    monkeypatch.setattr(report, "_once", True)
+
+    found = upgrades.measure(quick=True)[0]["renewals"]
+
+    assert found["upgrade"]["program"].lost == 0
+    assert found["upgrade"]["actor"].answered > 0
+    assert found["restart"]["program"].lost > 0
 
 
 @pytest.mark.long
