@@ -186,7 +186,8 @@ def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequen
         failure = of_update(attempt.update, attempt.run_dir, retry)
     else:  # also the text of an older node, which is only wrapped
         failure = Failure([str(error).removesuffix(f"; {attempt.outcome}")])
-        if attempt.outcome and arguments.command != "rollback" and "`otp " not in str(error):
+        has_advice = "`otp " in str(error) or (remedies and arguments.command == "upgrade")
+        if attempt.outcome and arguments.command != "rollback" and not has_advice:
             failure.next.append(retry)
 
     failure.state += filter(None, [attempt.outcome])

@@ -113,6 +113,11 @@ def prepare(run_dir: str) -> Prepared:
     return Prepared(msgspec.msgpack.encode(version), notes)
 
 
+def _without_dead_end(problem: Problem) -> Problem:
+    """An upgrade would refuse a new `node.python`."""
+    return replace(problem, message=problem.message.replace(importer.OR_OTHER_PYTHON, ""))
+
+
 def main() -> None:
     """Replaces the order in the file by the answer."""
     with os.fdopen(int(sys.argv[1]), "r+b") as file:
@@ -123,7 +128,7 @@ def main() -> None:
         try:
             prepared = prepare(order.run_dir)
         except SpecError as error:
-            prepared = Prepared(mistakes=error.problems)
+            prepared = Prepared(mistakes=[*map(_without_dead_end, error.problems)])
         except (OtpError, OSError, UsageError) as error:
             prepared = Prepared(refusal=str(error))
 

@@ -17,6 +17,7 @@ from typing import Any
 from otp.core import python_path
 from otp.core.text import did_you_mean, format_value, is_dotted, is_import_path
 
+OR_OTHER_PYTHON = ", or name another `python` under `node:`"
 TEXT_CHARS_MAX = 300  # of the text of another error in a message
 
 
@@ -165,7 +166,7 @@ def import_failure(name: str, error: BaseException) -> str:
     text = " ".join(str(error).split())[:TEXT_CHARS_MAX]
     advice = ""
     if absent and "." not in absent:
-        advice = f"; install it for {sys.executable}, or name another `python` under `node:`"
+        advice = f"; install it for {sys.executable}{OR_OTHER_PYTHON}"
     return f"importing {format_value(name)} failed: {type(error).__name__}: {text}{place}{advice}"
 
 

@@ -64,9 +64,9 @@ def after_step(code: Code, old: Inputs) -> Inputs:
     return msgspec.structs.replace(old, dotenv=_dotenv(_top_folders(code)), times=_times(old))
 
 
-def write_first(code: Code) -> None:
-    """Records the inputs for a node that has not started yet. Raises OSError."""
-    store.write(code.file + _SUFFIX, [msgspec.msgpack.encode(record(code))])
+def write_first(code: Code, known: Inputs | None = None) -> None:
+    """Records the inputs for a node that is going to start with this code. Raises OSError."""
+    store.write(code.file + _SUFFIX, [msgspec.msgpack.encode(known or record(code))])
 
 
 def read_first(code: Code) -> Inputs | None:

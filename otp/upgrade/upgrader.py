@@ -224,6 +224,7 @@ class Upgrader:
         """Returns the way back: this code, with the tree and the release that run now."""
         releases = self._supervisors.releases
         assert releases is not None, "every node of `otp run` has releases"
+        releases.prepare_return()
         now = releases.table.current
         tree = self._supervisors.tree
         config = replace(self._config, root=tree, code=now.code, preload=now.preload)

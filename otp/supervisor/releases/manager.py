@@ -231,6 +231,15 @@ class ReleaseManager:
             if release.code.path == new.code.path and not is_own_folder:
                 self._store(store.mark_deploy, release.code)
 
+    def prepare_return(self) -> None:
+        """Lets a node start from the current release, as it does when an upgrade is undone."""
+
+        def write(release: Release) -> None:
+            if release.inputs is not None and inputs.read_first(release.code) is None:
+                inputs.write_first(release.code, release.inputs)
+
+        self._store(write, self.table.current)
+
     def _store(self, write: Callable[[T], None], argument: T) -> None:
         """Changes the saved sources. A bad disk draws a warning, but prevents no start."""
         with contextlib.suppress(OSError):

@@ -1,6 +1,7 @@
 """`otp upgrade` keeps programs running, whether it succeeds or fails."""
 
 import json
+import signal
 import socket
 import subprocess
 import sys
@@ -318,7 +319,7 @@ def begin_slow_upgrade(shop, *children):
     shop.write("app.py", SLOW_APP)
     shop.run(*children, WORKER)
     shop.write("slow", "")
-    command = subprocess.Popen(shop.command("upgrade"), cwd=shop.folder, stderr=subprocess.DEVNULL)
+    command = subprocess.Popen(shop.command("upgrade"), cwd=shop.folder, stderr=subprocess.PIPE)
     eventually((shop.folder / "starting").exists, within=COMMAND_SECONDS_MAX)
     return command
 
@@ -350,3 +351,44 @@ def test_a_preloaded_module_that_kills_its_process_is_refused(shop):
     shop.declare(DB, node="preload: [broken]")
 
     shop.refusal()
+
+
+@pytest.mark.long
+def test_ctrl_c_says_that_the_node_goes_on(shop):
+    with begin_slow_upgrade(shop, DB) as command:
+        command.send_signal(signal.SIGINT)
+        said = command.stderr.read().decode()
+        (shop.folder / "slow").unlink()
+
+    assert command.returncode == 130
+    assert "interrupted; the node finishes an upgrade" in said
+
+
+@pytest.mark.long
+def test_an_undone_upgrade_still_knows_the_files_of_a_deployed_release(shop):
+    shop.python = shop.install("old", "1.0.0")
+    shop.run(DB, WORKER)
+    shop.write("app.py", APP + "# changed\n")
+    shop.must("deploy")
+    new = shop.install("new", "1.1.0")
+    shop.write("fault", "init")
+    metadata = "Name: extra\nVersion: 1\n"  # other packages make it another release
+    shop.write(
+        f"{next(shop.base.glob('new/lib/*/site-packages'))}/extra-1.dist-info/METADATA", metadata
+    )
+
+    assert "has returned to" in shop.otp("upgrade", python=new).stderr
+    shop.must("status", "--strict")
+
+
+@pytest.mark.long
+def test_a_missing_library_gets_no_advice_that_an_upgrade_would_refuse(shop):
+    shop.run(DB, WORKER)
+    shop.write("app.py", "import os, sys\nif 'new' in sys.prefix.split('/'): import absent\n" + APP)
+    shop.must("deploy")
+
+    done = shop.otp("upgrade", python=shop.install("new", "99.0.0"))
+
+    assert done.returncode == 2
+    assert "install it for" in done.stderr
+    assert "under `node:`" not in done.stderr
