@@ -71,12 +71,15 @@ find /usr/lib/systemd/{system,user}-generators /etc/update-motd.d -type f ! -nam
 # Without an id, systemd would take this for a first boot, and enable every installed unit.
 systemd-id128 new >/etc/machine-id
 
+# A later version, in an environment of its own.
+cp --recursive /srv/ballot /srv/ballot-new
+sed --in-place 's/^__version__ = .*/__version__ = "99.0.0"/' /srv/ballot-new/otp/__init__.py
+
 # The guides' installation runs here, where the host's CPU compiles the bytecode.
-chown --recursive admin: /srv/ballot
-cd /srv/ballot
-setpriv --reuid admin --regid admin --clear-groups --reset-env bash -e <<END
-export PIP_NO_INDEX=1 PIP_FIND_LINKS=/srv/wheels PIP_QUIET=1
-python3 -m venv .venv
-source .venv/bin/activate
-pip install '.[web]' gunicorn
-END
+printf '[global]\nno-index = yes\nfind-links = /srv/wheels\nquiet = 1\n' >/etc/pip.conf
+for clone in /srv/ballot /srv/ballot-new; do
+    chown --recursive admin: $clone
+    cd $clone
+    setpriv --reuid admin --regid admin --clear-groups --reset-env bash -ec \
+        "python3 -m venv .venv; .venv/bin/pip install '.[web]' gunicorn"
+done

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from tests.server.guest import Guest, Login
 from tests.server.image import CHECKOUT
-from tests.server.visitors import CADDY_ROOT, Vote, customers, deposit, visit
+from tests.server.visitors import CADDY_ROOT, Vote, customers, deposit, readers, visit
 from tests.system.singletons.witness import Start, violations
 
 SYSTEMD_GUIDE = "docs/otp/systemd-and-containers.md"
@@ -45,6 +47,10 @@ children:
     singleton: true
 """
 """The lease is long, since emulation is slow."""
+NEXT_VERSION = "98.0.0"
+NEW_VERSION = "99.0.0"
+NEW_BIN = "/srv/ballot-new/.venv/bin"
+"""setup.sh has installed `NEW_VERSION` here."""
 
 
 def system_unit(guest: Guest) -> None:
@@ -244,7 +250,47 @@ def power_cut_in_deploy(guest: Guest) -> None:
     _expect(visit(guest, "shop").json(), during)
 
 
-# The club comes late, since each boot after it also has to start its server.
+def upgrade_in_place(guest: Guest) -> None:
+    """The shop moves to a version that pip has written over the one that it runs."""
+    admin = guest.admin
+    line = f'__version__ = "{NEXT_VERSION}"'
+    # This stands for `git pull`.
+    admin.run(f"sed -i 's/^__version__ = .*/{line}/' /srv/ballot/otp/__init__.py")
+    with _undisturbed(guest):
+        admin.run("pip install /srv/ballot")
+        _expect_in(admin.run("otp status"), f"{NEXT_VERSION} is installed; use `otp upgrade`")
+        _expect_in(admin.run("otp upgrade"), f"the node now runs otp {NEXT_VERSION}")
+    _expect_version(admin, "otp", NEXT_VERSION)
+
+
+def upgrade_and_reboot(guest: Guest) -> None:
+    """The shop moves to another environment, and starts from there at the next boot."""
+    admin = guest.admin
+    otp = f"{NEW_BIN}/otp"
+    with _undisturbed(guest):
+        output = admin.run(f"{otp} upgrade")
+        _expect_in(output, f"the node now runs otp {NEW_VERSION} ({NEW_BIN}/python")
+        _expect_in(output, "run `otp install-service` again")
+        install = _command(SYSTEMD_GUIDE, "install-service --system")
+        _install(admin, f"PATH={NEW_BIN}:$PATH; {install}")
+        admin.run("sudo systemctl reload shop")
+    _expect_version(admin, otp, NEW_VERSION)
+
+    state = visit(guest, "shop", "POST").json()
+    guest.reboot()
+    # systemd has stopped the upgraded node, and did not have to kill it.
+    stop = guest.root.run("journalctl -q -b -1 -o cat -u shop")
+    _expect_in(stop, "shop.service: Deactivated successfully")
+    _expect(re.findall(r".*Killing process.*", stop), [])
+    _wait_for_shop(guest)
+    _expect(visit(guest, "shop").json(), state)
+    _expect_version(admin, otp, NEW_VERSION)
+    # The old environment is still first in the admin's PATH.
+    _expect_in(admin.run("otp upgrade", code=1), f"the node runs otp {NEW_VERSION}, but")
+
+
+# The club comes late, since each boot after it also has to start its server. The upgrades come
+# last, since they change the otp of all users.
 STEPS = {
     step.__name__: step
     for step in (
@@ -259,6 +305,8 @@ STEPS = {
         logout,
         reboot,
         power_cut_in_deploy,
+        upgrade_in_place,
+        upgrade_and_reboot,
     )
 }
 
@@ -297,6 +345,37 @@ def _node_pid(guest: Guest) -> int:
     return int(guest.root.run("systemctl show shop -P MainPID"))
 
 
+@contextmanager
+def _undisturbed(guest: Guest) -> Iterator[None]:
+    """Expects that neither systemd, the shop's programs nor their visitors notice the block.
+
+    Nobody deposits meanwhile, since a call to an actor can fail while an upgrade stops the workers.
+    """
+
+    def observe() -> tuple[str, dict[str, int]]:
+        # The timestamp would change if the unit left the state "active", however briefly.
+        fields = "ActiveState,ActiveEnterTimestampMonotonic,MainPID,NRestarts"
+        rows = json.loads(guest.admin.run("otp ps --json"))
+        programs = {row["path"]: row["pid"] for row in rows if row["type"] == "program"}
+        return guest.root.run(f"systemctl show shop -p {fields}"), programs
+
+    unit, programs = observe()
+    assert {"ActiveState=active", "NRestarts=0"} <= set(unit.split()), unit
+    assert programs["shop/web"] and programs["shop/mailer"], programs
+    balance = deposit(guest)
+    with readers(guest):
+        yield
+    _expect(observe(), (unit, programs))
+    _expect(deposit(guest), balance + 1)
+
+
+def _expect_version(admin: Login, otp: str, version: str) -> None:
+    """Expects a healthy shop whose node and worker run `version`, that of the command `otp`."""
+    status = admin.run(f"{otp} status --strict")
+    assert "runs otp" not in status, status  # the note about two versions
+    _expect(json.loads(admin.run(f"{otp} call worker otp_version --json")), version)
+
+
 def _wait_for_shop(guest: Guest) -> None:
     """Waits for the shop's first start after a boot, which must succeed."""
     guest.root.wait_until("systemctl show shop -p SubState,NRestarts | grep -E '=(running|[1-9])'")
@@ -310,3 +389,7 @@ def _wait_for_user_units(guest: Guest) -> None:
 
 def _expect(found: object, expected: object) -> None:
     assert found == expected, f"expected {expected!r}, found {found!r}"
+
+
+def _expect_in(output: str, text: str) -> None:
+    assert text in output, f"expected {text!r} in:\n{output}"

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
@@ -20,11 +21,12 @@ from tests.system.visitors.pages import Answer, hidden
 CLUB_HOST = "vote.club.example"
 CADDY_ROOT = "/var/lib/caddy/.local/share/caddy/pki/authorities/local/root.crt"
 DEPOSIT_PAUSE_SECONDS = 2
+READ_PAUSE_SECONDS = 0.5
 
 
-def visit(guest: Guest, service: str, method: str = "GET") -> httpx.Response:
+def visit(guest: Guest, service: str, method: str = "GET", path: str = "/") -> httpx.Response:
     """Sends one request, which must succeed."""
-    url = f"http://{guest.address(service)}/"
+    url = f"http://{guest.address(service)}{path}"
     return httpx.request(method, url, timeout=SECONDS_MAX, trust_env=False).raise_for_status()
 
 
@@ -36,21 +38,38 @@ def deposit(guest: Guest) -> int:
 @contextmanager
 def customers(guest: Guest) -> Iterator[None]:
     """Keeps depositing during the block. Each deposit must succeed, and count once."""
+    balances = itertools.count(deposit(guest) + 1)
+
+    def deposit_once() -> None:
+        found, balance = deposit(guest), next(balances)
+        assert found == balance, f"the balance is {found}, not {balance}"
+
+    with _repeating(deposit_once, DEPOSIT_PAUSE_SECONDS):
+        yield
+
+
+@contextmanager
+def readers(guest: Guest) -> Iterator[None]:
+    """Keeps loading a page that needs no actor during the block. Each request must succeed."""
+    with _repeating(lambda: visit(guest, "shop", path="/about"), READ_PAUSE_SECONDS):
+        yield
+
+
+@contextmanager
+def _repeating(action: Callable[[], object], pause: float) -> Iterator[None]:
     done = threading.Event()
 
-    def keep_depositing(balance: int) -> None:
-        while not done.wait(DEPOSIT_PAUSE_SECONDS):
-            balance += 1
-            found = deposit(guest)
-            assert found == balance, f"the balance is {found}, not {balance}"
+    def repeat() -> None:
+        while not done.wait(pause):
+            action()
 
     with ThreadPoolExecutor(1) as pool:
-        deposits = pool.submit(keep_depositing, deposit(guest))
+        repeats = pool.submit(repeat)
         try:
             yield
         finally:
             done.set()
-        deposits.result()
+        repeats.result()
 
 
 class Vote:
