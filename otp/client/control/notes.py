@@ -114,9 +114,10 @@ def version_conditions(
 def _way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:
     if obstacle(declared, version):
         return RESTART
-    # Only here: a program of 0.8.0 that loads this file late has no such requests.
-    from otp.client.control.upgrade import way_to_version
-
+    try:
+        from otp.client.control.upgrade import way_to_version
+    except ImportError:  # a program of 0.8.0 has loaded this file late, and has no such requests
+        return USE_UPGRADE
     return way_to_version(control, declared, version)
 
 
