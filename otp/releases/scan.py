@@ -57,6 +57,11 @@ class Scan:
     def stamp(self) -> str:
         return digest(repr(sorted(self._files.items())).encode())
 
+    @property
+    def files(self) -> set[str]:
+        """The sources that were found, whether or not they have been read."""
+        return set(self._files)
+
     def add(self, root: str) -> None:
         """Lists a module, or all that an import can reach in a folder."""
         if root in self._folders or root in self._files:

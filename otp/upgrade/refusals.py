@@ -10,9 +10,11 @@ import os
 from contextlib import closing
 from pathlib import Path
 
+from otp.core.release import Code, CodeError
 from otp.core.requests import UpgradeRefusal
 from otp.core.tree import WireChild, walk
 from otp.releases import store
+from otp.releases.scan import Scan
 from otp.spec.diff import is_awaited, is_job
 from otp.spec.replicas import expanded
 from otp.supervisor.events import ChildEntry
@@ -40,23 +42,26 @@ def undeployed_code(supervisors: SupervisorRunner) -> UpgradeRefusal | None:
     if not (code.file and uses_sources):
         return None
     try:
-        changed = _changed_source(code.file)
+        changed = _changed_source(code)
     except OSError as error:
         cause = f"cannot compare the running code with {error.filename}: {error.strerror}"
         return UpgradeRefusal(cause, "restart the node instead")
+    except CodeError as error:
+        return UpgradeRefusal(str(error), "")
     if changed:
         cause = f"{changed} has changed, and an upgrade deploys no code"
         return UpgradeRefusal(cause, "restore the file", needs_deploy=True)
     return None
 
 
-def _changed_source(archive: str) -> str:
-    """Returns a saved source that differs from its file, or "". Raises OSError."""
-    with closing(store.Archive(archive)) as saved:
+def _changed_source(code: Code) -> str:
+    """Returns a source that was edited, removed or added, or "". Raises OSError and CodeError."""
+    with closing(store.Archive(code.file)) as saved:
         for path in saved.index.files:
             if not os.path.isfile(path) or Path(path).read_bytes() != saved.read(path):
                 return path
-    return ""
+        added = Scan(code.roots).files - saved.index.files.keys() - saved.index.skipped
+    return min(added, default="")
 
 
 def unsettled_child(supervisors: SupervisorRunner) -> UpgradeRefusal | None:

@@ -137,6 +137,8 @@ def test_a_link_that_was_moved_and_sources_with_a_migration(shop):
     shop.link("b")
     assert "restore the link, or use `otp deploy` first" in shop.refusal()
     shop.link("a")
+    shop.write("a/migration_2.py", "")
+    assert "migration_2.py has changed" in shop.refusal()
     shop.write("a/model.py", "columns = 2")
     assert "model.py has changed" in shop.refusal()
 
