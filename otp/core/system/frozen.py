@@ -2,10 +2,14 @@
 
 There, `sys.executable` is not Python but the program itself. So it is started again with the name
 of the module, and `freeze_support` runs the module instead of the program.
+
+In a server that embeds Python, such as uWSGI, it may be that server. Python is then started from
+the same environment.
 """
 
 from __future__ import annotations
 
+import os
 import sys
 
 from otp.core.errors import StartError
@@ -38,8 +42,27 @@ def python_command(module: str, *arguments: str) -> list[str]:
     -P: a file in the current directory must not replace a module of the standard library.
     """
     if not getattr(sys, "frozen", False):
-        return [sys.executable, "-P", "-m", module, *arguments]
+        return [_interpreter(), "-P", "-m", module, *arguments]
     if not _is_supported:
         text = "a frozen program must call otp.freeze_support() first, or it would start itself"
         raise StartError(who=sys.executable, reason=text)
     return [sys.executable, MARK, module, *arguments]
+
+
+def _interpreter() -> str:
+    """Returns `sys.executable`, unless that is a host and its environment has a Python."""
+    if _is_host(os.path.basename(sys.executable or "")):
+        name = f"python{sys.version_info.major}.{sys.version_info.minor}"
+        for prefix in (sys.exec_prefix, sys.base_exec_prefix):
+            path = os.path.join(prefix, "bin", name)
+            if os.access(path, os.X_OK):
+                return path
+    return sys.executable
+
+
+def _is_host(name: str) -> bool:
+    """Whether this program embeds Python. An unusual name alone may be a wrapper that works."""
+    if not name or name.startswith("uwsgi"):  # Debian has "uwsgi_python311"
+        return True
+    is_embedded = not sys.orig_argv or "uwsgi" in sys.modules or "mod_wsgi" in sys.modules
+    return is_embedded and "python" not in name
