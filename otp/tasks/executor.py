@@ -111,6 +111,7 @@ class Executor(futures.Executor):
     _name = "otp.Executor"  # for errors
     _worker_name = "Process"  # `multiprocessing` then calls a forked worker "ForkProcess-1"
     _finishes_at_exit = True  # whether the program's exit waits for the calls
+    _limits_initializer = True  # see `forked_pool.start`
 
     def __init__(
         self,
@@ -232,7 +233,15 @@ class Executor(futures.Executor):
         if chunksize > 1:
             self._check_run_dir()
         end = time.monotonic() + (math.inf if timeout is None else timeout)
-        calls = map_calls(function, zip(*iterables, strict=False), chunksize, self._snapshot())
+        rows = zip(*iterables, strict=False)
+        if "submit" in vars(self):
+            from otp.tasks import submitted_map
+
+            return submitted_map.results(
+                self.submit, function, rows, chunksize=chunksize, buffersize=buffersize, end=end
+            )
+
+        calls = map_calls(function, rows, chunksize, self._snapshot())
         # Without a `buffersize`, the items are read now, as by `concurrent.futures`.
         first = deque(islice(calls, buffersize))
         if first:
@@ -467,6 +476,7 @@ class Executor(futures.Executor):
                 self._preload,
                 who=self._name,
                 worker_name=self._worker_name,
+                limits_initializer=self._limits_initializer,
             )
 
         own = self._start_node(arguments)

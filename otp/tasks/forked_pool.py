@@ -14,7 +14,8 @@ import os
 import signal
 import sys
 import threading
-from typing import Any
+from collections.abc import Callable
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -23,12 +24,15 @@ import otp.core.script_variables  # noqa: F401
 from otp.client.forked_node import ForkedNode, ProgramSettings
 from otp.core import importer, script
 from otp.core.errors import OtpError, StartError
+from otp.core.pickled import Pickled
 from otp.spec.tree import ChildSpec, Supervisor
 from otp.tasks.held_locks import HeldLocks
+from otp.tasks.places import Places
 from otp.tasks.pool import OwnPoolThread
 from otp.tasks.pool_calls import PoolCall, broken_pool
 from otp.tasks.runner import PoolRunner
 from otp.worker import patches, process_end
+from otp.worker.gen_server import From
 
 STUCK_CHECK_SECONDS = 0.25
 """How often an exiting worker checks whether it may be waiting for a lost lock."""
@@ -43,9 +47,18 @@ _starting: dict[int, _Inheritance] = {}
 
 
 def start(
-    spec: ChildSpec, workers: int, preload: tuple[str, ...], *, who: str, worker_name: str
+    spec: ChildSpec,
+    workers: int,
+    preload: tuple[str, ...],
+    *,
+    who: str,
+    worker_name: str,
+    limits_initializer: bool = False,  # a running program of 0.8.0 does not pass it
 ) -> ForkedPoolThread:
-    """Forks the program for a `task_pool`. Returns its thread, unstarted. Raises StartError."""
+    """Forks the program for a `task_pool`. Returns its thread, unstarted. Raises StartError.
+
+    With `limits_initializer`, a shutdown kills a crashed worker's successor that stays in it.
+    """
     for name in preload:
         try:
             importer.import_module(name)
@@ -55,19 +68,24 @@ def start(
         text = "a program with gevent's patches cannot be forked; pass fork=False"
         raise StartError(who=who, reason=text)
 
-    inheritance = _Inheritance(dict(spec.args), workers, worker_name)
+    places = Places(
+        workers,
+        recycles="tasks_max" in spec.args,
+        limits_initializer=limits_initializer and "initializer" in spec.args,
+    )
+    inheritance = _Inheritance(dict(spec.args), places, workers, worker_name)
     key = id(inheritance)
     # A time limit for the exit would lose the items of a queue that has a slow reader.
     spec = msgspec.structs.replace(spec, start=ForkedRunner, args={"key": key}, shutdown="infinity")
     _starting[key] = inheritance
     try:
         tree = Supervisor("executor", [spec])
-        node = ForkedNode(tree, inheritance.settings, inheritance.locks)
+        node = ForkedNode(tree, inheritance.settings, places)
     finally:
         del _starting[key]
 
     try:
-        return ForkedPoolThread(node, spec.id, workers)
+        return ForkedPoolThread(node, spec.id, workers, places)
     except BaseException:
         node.kill_workers_soon()
         node.stop()
@@ -77,9 +95,14 @@ def start(
 class ForkedPoolThread(OwnPoolThread):
     """Sends calls to forked workers, whose exit has no time limit while their results matter."""
 
-    def __init__(self, node: ForkedNode, pool: str, workers: int) -> None:
+    def __init__(self, node: ForkedNode, pool: str, workers: int, places: Places) -> None:
         super().__init__(node, pool, workers)
         self._node = node
+        self._places = places
+
+    def _open_missing(self) -> None:
+        super()._open_missing()
+        self._places.reserve_numbers()  # before a new worker gets a call, which may be its last
 
     def kill_all(self) -> None:
         super().kill_all()
@@ -97,16 +120,19 @@ class ForkedPoolThread(OwnPoolThread):
     def ended(self) -> None:
         if self.failure is not None:  # its abandoned calls may never return
             self._node.kill_workers_soon()
+        self._places.shut_down()
         super().ended()
 
 
 class _Inheritance:
     """The state that a worker takes over from the program. None of it is pickled."""
 
-    def __init__(self, arguments: dict[str, Any], workers: int, worker_name: str) -> None:
+    def __init__(
+        self, arguments: dict[str, Any], places: Places, workers: int, worker_name: str
+    ) -> None:
         self.arguments = arguments
         self.settings = ProgramSettings()
-        self.locks = HeldLocks(workers)
+        self.places = places
         self.program = script.current().id
         self.main = sys.modules[script.MAIN]
         self.processes = [multiprocessing.get_context("fork").Process() for _ in range(workers)]
@@ -124,11 +150,21 @@ class ForkedRunner(PoolRunner):
         index = int(self._process.path.rpartition("/")[2])
         script.inherit(inheritance.program, inheritance.main)
         inheritance.settings.restore()
-        inheritance.locks.enter(index)
+        self._places, self._index = inheritance.places, index
+        self._places.enter(index, inheritance.processes[index])
         _become(inheritance.processes[index])
-        atexit.register(_leave, inheritance.locks, index)
+        atexit.register(_leave, self._places.locks, index)
         PoolRunner.restart_timer = None  # the program may be a worker, whose timer no fork has
         super().__init__(**inheritance.arguments)
+
+    def handle_continue(self, initializer: Callable[[], object]) -> None:
+        super().handle_continue(initializer)
+        self._places.initialized(self._index)
+
+    def _reply_and_exit(self, sender: From[bytes | Pickled], reply: bytes | Pickled) -> NoReturn:
+        if not self._broken:
+            self._places.recycle(self._index)
+        super()._reply_and_exit(sender, reply)
 
 
 def _become(process: Any) -> None:

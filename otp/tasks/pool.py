@@ -4,6 +4,9 @@ A call over a direct connection takes half the time of one over the mailroom, wh
 several programs needs. Each process has one call that runs, and one that waits. A free process
 takes over those that wait elsewhere. The node reports the exits.
 
+An initializer may wait for ever, for example at an empty queue of devices. So a process that stays
+in it gives up its calls, as long as another process is ready.
+
 A process that exits before it reads its connection has no call that could fail. If the one that
 replaces it does the same, the calls that wait fail. One such exit may be a kill from outside.
 """
@@ -52,6 +55,12 @@ REPAIR_SECONDS = 0.5
 mailroom restarts. Usually the node reports that a process has started."""
 EXIT_SECONDS_MAX = 5.0
 """Timeout for the report of the node that says why a process has exited."""
+SUCCESSOR_SECONDS_MAX = 0.5
+"""How long a process that replaces another keeps calls in its initializer, if another is ready."""
+FIRST_SECONDS_MAX = 5.0
+"""The same for the first processes. It is longer, so that each gets one of the first calls."""
+STARTING_CHECK_SECONDS = 0.05
+"""The pause between two checks of the processes that are in their initializer."""
 _TTL = ttl_ms(TASK_SECONDS_MAX)
 
 
@@ -64,6 +73,8 @@ class _Link:
         "closed_at",
         "frames",
         "is_killed",
+        "is_late",
+        "is_successor",
         "lane",
         "load",
         "path",
@@ -86,6 +97,8 @@ class _Link:
         self.unsent: list[int] = []
         self.closed_at = 0.0
         self.is_killed = False
+        self.is_successor = False
+        self.is_late = False  # it gets no calls until it is past its initializer
 
     def add(self, number: int, call: PoolCall) -> None:
         """Queues a call. Raises ValueError if it is too large."""
@@ -128,6 +141,10 @@ class OwnPoolThread(PoolThread):
         """Gets the next call."""
         self._refilled: dict[_Link, None] = {}
         self._repair_at = 0.0
+        self._starting: dict[_Link, float] = {}
+        """Those that may be in their initializer, and since when others are ready (monotonic)."""
+        self._starting_check_at = 0.0
+        self._opened_paths: set[str] = set()
         with ExitStack() as undo:
             undo.callback(self._close)
             self._records = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -238,6 +255,9 @@ class OwnPoolThread(PoolThread):
                 continue
             self._links[link.frames.fileno()] = link
             self._by_load[0][link] = None
+            self._starting[link] = time.monotonic()
+            link.is_successor = path in self._opened_paths
+            self._opened_paths.add(path)
             self.poll.register(link.frames.fileno(), select.POLLIN)
             self.poll.unregister(self._records)
             self.poll.register(self._records, select.POLLIN)  # the last one: see `CallThread.ready`
@@ -249,6 +269,7 @@ class OwnPoolThread(PoolThread):
         self.again(*self._take_back(link))
         del self._links[fd]
         del self._by_load[link.load][link]
+        self._starting.pop(link, None)
         link.lane.close()
         link.claims.close()
 
@@ -271,6 +292,7 @@ class OwnPoolThread(PoolThread):
         """Closes all connections. Returns the calls that were sent."""
         open_, lost = list(self._links.values()), list(self._lost_links.values())
         self._links, self._lost_links = {}, {}
+        self._starting.clear()
         for links in self._by_load:
             links.clear()
         for link in open_:
@@ -285,6 +307,8 @@ class OwnPoolThread(PoolThread):
     # ------------------------------------------------------------ for CallThread
 
     def pause_ms(self) -> int | None:
+        if self._starting:
+            return int(STARTING_CHECK_SECONDS * 1000)
         is_complete = self._control is None or len(self._links) == self.workers
         return None if is_complete else int(REPAIR_SECONDS * 1000)
 
@@ -296,6 +320,24 @@ class OwnPoolThread(PoolThread):
                 self._exited(link.path, Reason("killed", "the node gave no reason"), time.time())
         self._open_missing()
 
+    def _check_starting(self, now: float) -> None:
+        """Takes the calls from processes that stay in their initializer, while others are ready."""
+        self._starting_check_at = now + STARTING_CHECK_SECONDS
+        for link in [link for link in self._starting if not link.is_unread()]:
+            del self._starting[link]
+            link.is_late = False
+            self._moved(link)
+
+        # Without a ready process, the calls must be sent: only they learn of a failed initializer.
+        if len(self._starting) == len(self._links):
+            self._starting = dict.fromkeys(self._starting, now)
+        for link, since in self._starting.items():
+            seconds_max = SUCCESSOR_SECONDS_MAX if link.is_successor else FIRST_SECONDS_MAX
+            link.is_late = now - since > seconds_max
+            if link.is_late:
+                self.again(*self._take_back(link))
+            self._moved(link)
+
     def send(self) -> None:
         """Gives each process calls, the free ones first."""
         if self._control is None and self._waiting:
@@ -304,8 +346,12 @@ class OwnPoolThread(PoolThread):
             except (OtpError, OSError) as error:
                 self.check_run_dir()
                 self.fail_all(error)
-        elif self.pause_ms() and (now := time.monotonic()) >= self._repair_at:
-            self._repair(now)
+        elif len(self._links) < self.workers and self._control is not None:
+            now = time.monotonic()
+            if now >= self._repair_at:
+                self._repair(now)
+        if self._starting and (now := time.monotonic()) >= self._starting_check_at:
+            self._check_starting(now)
         self._refilled.clear()
         while (call := self.next_call()) is not None:
             link = self._target
@@ -339,12 +385,12 @@ class OwnPoolThread(PoolThread):
         """The number of a link's calls has changed."""
         del self._by_load[link.load][link]
         # A killed process counts as full: its last result may arrive before the signal hits it.
-        link.load = ITEMS_SENT_MAX if link.is_killed else len(link.calls)
+        link.load = ITEMS_SENT_MAX if link.is_killed or link.is_late else len(link.calls)
         self._by_load[link.load][link] = None
 
     def _take_over(self) -> None:
         """Lets free processes run calls that wait for others."""
-        busy = [link for links in reversed(self._by_load[2:]) for link in links]
+        busy = [link for links in reversed(self._by_load[2:]) for link in links if link.calls]
         for link in busy[: len(self._by_load[0])]:
             self.again(*self._take_back(link, 1))
         if self._waiting:

@@ -1,0 +1,68 @@
+"""A `map` whose calls go through a `submit` that the program has set on the executor.
+
+tqdm's `process_map` counts its calls in that way. As in the standard pool, a chunk is one call.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from functools import partial
+from itertools import islice
+from types import CoroutineType
+from typing import Any
+
+from otp.tasks.runner import PoolRunner
+from otp.worker import process_end
+
+
+def results(
+    submit: Callable[..., Future[Any]],
+    function: Callable[..., Any],
+    rows: Iterator[tuple[Any, ...]],
+    *,
+    chunksize: int,
+    buffersize: int | None,
+    end: float,
+) -> Iterator[Any]:
+    """Submits the first `buffersize` chunks now. `end` (monotonic) limits the wait for results."""
+    if chunksize == 1:
+        calls = (submit(function, *row) for row in rows)
+    else:
+        run = partial(run_rows, function)
+        calls = (submit(run, chunk) for chunk in iter(lambda: list(islice(rows, chunksize)), []))
+    return _values(deque(islice(calls, buffersize)), calls, end, has_chunks=chunksize > 1)
+
+
+def _values(
+    added: deque[Future[Any]], others: Iterator[Future[Any]], end: float, *, has_chunks: bool
+) -> Iterator[Any]:
+    try:
+        while added:
+            values = [added[0].result(min(end - time.monotonic(), threading.TIMEOUT_MAX))]
+            added.popleft()
+            if has_chunks:
+                values = values[0][::-1]
+            while values:
+                yield values.pop()  # nothing here refers to it any more
+            added.extend(islice(others, 1))
+    finally:
+        for future in added:
+            future.cancel()
+
+
+def run_rows(function: Callable[..., Any], rows: list[tuple[Any, ...]]) -> list[Any]:
+    """Runs a chunk in a worker. Each item gets the whole `call_timeout`."""
+    values = []
+    for row in rows:
+        if PoolRunner.restart_timer is not None:
+            PoolRunner.restart_timer()
+        value = function(*row)
+        if type(value) is CoroutineType:
+            value = process_end.run_coroutine(value)
+        process_end.end_fork()
+        values.append(value)
+    return values
