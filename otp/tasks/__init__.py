@@ -4,6 +4,9 @@ Start with `executor`, the public interface, which `process_pool` offers in plac
 pool. It queues calls for the thread in `pool_calls`, which `pool` extends with direct connections
 if the executor has its own node. `runner` executes the calls in a worker.
 
+`forked_pool` makes the workers forks of the program, and `places` records their crashes and
+numbers. `submitted_map` and `ignored_hooks` serve libraries that rely on a standard pool's inside.
+
 `chunks` batches the items of a `map`. `generators` streams results, and `open_streams` keeps them
 from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`
 says when a script needs that. `program_logging` forwards log records to the caller, with the

@@ -10,6 +10,7 @@ from concurrent import futures
 from multiprocessing.context import BaseContext
 from typing import Any, SupportsIndex
 
+from otp.tasks import ignored_hooks
 from otp.tasks.executor import Executor
 
 
@@ -56,6 +57,8 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
         for name, count in counts.items():
             if not isinstance(count, SupportsIndex | None):
                 raise TypeError(f"{name} must be an integer, not {count!r}")
+
+        ignored_hooks.mention(self, futures.ProcessPoolExecutor, ProcessPoolExecutor._name)
 
         # A program that asks for "fork" may have no guard, or set its variables below it.
         is_fork = mp_context is not None and mp_context.get_start_method() == "fork"
