@@ -9,14 +9,18 @@ import math
 import multiprocessing
 import operator
 import threading
+import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
-from functools import partial
+from functools import cached_property, partial
 from multiprocessing import pool as standard
 from multiprocessing.context import BaseContext
-from typing import Any, Self, SupportsIndex, TypeVar
+from typing import Any, NamedTuple, Self, SupportsIndex, TypeVar
 
+from otp.client.node import Node
 from otp.client.start import StartedNode
+from otp.core.errors import OtpError
+from otp.tasks import ignored_hooks
 from otp.tasks.executor import Executor, map_calls
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.map_results import AsyncResult, Feeder, IMapIterator, MapResult
@@ -27,6 +31,9 @@ T = TypeVar("T")
 
 CHUNKS_PER_WORKER = 4
 """A `map` without a `chunksize` makes this many, as in the standard pool."""
+RESTART_SECONDS_MAX = 1.0
+"""How long the first list of the workers waits for one that is being replaced."""
+RESTART_CHECK_SECONDS = 0.005
 
 
 class _Executor(Executor):
@@ -35,12 +42,32 @@ class _Executor(Executor):
     _name = "otp.ProcessPool"
     _worker_name = "PoolWorker"
     _finishes_at_exit = False
+    _limits_initializer = False  # a pool may do its real work there
 
     def start(self, *, compares_variables: bool) -> int:
         """Starts the workers, and returns their number."""
         self._compares_variables = compares_variables
+        self._pids: dict[str, int] = {}
         self._start_now()
         return self._max_workers
+
+    def pids(self) -> list[int]:
+        """Returns the latest process of each worker. The node knows them before the first call."""
+        thread = self._thread
+        if thread is None or self._is_shut_down:
+            return []
+
+        end = time.monotonic() + RESTART_SECONDS_MAX
+        try:
+            with Node(thread.run_dir) as node:
+                while True:
+                    children = node.which_children(self._pool)
+                    self._pids |= {child.id: child.pid for child in children if child.pid}
+                    if len(self._pids) == len(children) or time.monotonic() > end:
+                        return list(self._pids.values())
+                    time.sleep(RESTART_CHECK_SECONDS)
+        except OtpError:  # the node has exited, and the workers with it
+            return []
 
     def _start_node(self, arguments: dict[str, Any]) -> StartedNode:
         if "script_run" in arguments and not self._compares_variables:
@@ -54,6 +81,17 @@ class _Executor(Executor):
         if chunksize > 1:
             self._check_run_dir()
         yield from map_calls(function, iter(rows), chunksize, self._snapshot())
+
+
+class _Worker(NamedTuple):
+    pid: int
+
+
+class _CurrentWorkers:
+    """Lists the workers of a pool. Unlike a property, it lets a subclass assign to its name."""
+
+    def __get__(self, pool: ProcessPool | None, _: type | None = None) -> list[_Worker]:
+        return [] if pool is None else [_Worker(pid) for pid in pool._executor.pids()]
 
 
 # The base is for `isinstance`, for type checkers, and for its refusal to be pickled.
@@ -76,6 +114,9 @@ class ProcessPool(standard.Pool):
     unfinished calls, use `close` and `join` first.
     """
 
+    _pool = _CurrentWorkers()
+    """dask counts this list of the standard pool, and `datasets` notices a crash by its pids."""
+
     def __init__(
         self,
         processes: SupportsIndex | None = None,
@@ -92,10 +133,13 @@ class ProcessPool(standard.Pool):
         is_count = isinstance(maxtasksperchild, int) and maxtasksperchild > 0
         if maxtasksperchild is not None and not is_count:
             raise ValueError("maxtasksperchild must be a positive int or None")
+        _mention_hooks(self, context)
+
         # A pool that follows the start method loses no variable that the standard one would have.
         compares_variables = fork is not None
         if fork is None:
             fork = _would_fork(context)
+        self.__context, self.__fork = context, fork
 
         self._executor = _Executor(
             processes,
@@ -236,6 +280,11 @@ class ProcessPool(standard.Pool):
     def __repr__(self) -> str:
         return f"<otp.ProcessPool state={self._state} pool_size={getattr(self, '_processes', 0)}>"
 
+    @cached_property
+    def _ctx(self) -> BaseContext:
+        """Libraries start a `Manager` from this attribute. It forks only if the workers do."""
+        return self.__context or multiprocessing.get_context("fork" if self.__fork else "spawn")
+
     @property
     def _state(self) -> str:
         return self._pool_jobs.state if hasattr(self, "_pool_jobs") else standard.INIT
@@ -284,6 +333,14 @@ class ProcessPool(standard.Pool):
         with self._pool_jobs.submitting(feeder, self):
             threading.Thread(target=feed, name="otp.ProcessPool.imap", daemon=True).start()
         return IMapIterator(feeder, is_ordered=is_ordered, has_chunks=chunksize > 1)
+
+
+def _mention_hooks(pool: ProcessPool, context: BaseContext | None) -> None:
+    """Names the hooks of a subclass or a context that only the standard pool would call."""
+    ignored_hooks.mention(pool, standard.Pool, _Executor._name)
+    process = getattr(context, "Process", multiprocessing.Process)
+    if getattr(process, "__module__", "") != multiprocessing.Process.__module__:
+        ignored_hooks.mention_once(_Executor._name, f"{type(context).__name__}.Process")
 
 
 def _would_fork(context: BaseContext | None) -> bool:
