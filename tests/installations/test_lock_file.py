@@ -24,15 +24,29 @@ def required() -> list[Requirement]:
     return [Requirement(text) for requirements in lists for text in requirements]
 
 
+def is_for_intel_macs(requirement: Requirement) -> bool:
+    mac = {"sys_platform": "darwin", "platform_machine": "x86_64"}
+    return requirement.marker is None or requirement.marker.evaluate(mac)
+
+
 @pytest.mark.parametrize("requirement", required(), ids=str)
 def test_each_required_package_is_locked_at_a_version_that_is_allowed(
     requirement: Requirement,
 ) -> None:
     name = canonicalize_name(requirement.name)
-    pins = [pin.specifier for pin in LOCKED if canonicalize_name(pin.name) == name]
+    pins = [pin for pin in LOCKED if canonicalize_name(pin.name) == name]
     assert pins, f"{name} is not in requirements.lock: run make upgrade"
     for pin in pins:
-        assert requirement.specifier.contains(str(pin).removeprefix("==")), f"{name}{pin}"
+        if requirement.marker is None or is_for_intel_macs(pin) == is_for_intel_macs(requirement):
+            assert requirement.specifier.contains(str(pin.specifier).removeprefix("==")), pin
+
+
+def test_intel_macs_get_the_last_cryptography_with_wheels_for_them() -> None:
+    needed = [each for each in required() if each.name == "cryptography"]
+    versions = ["48.0.1", "49.0.0", "51.0.1"]
+    for requirement in filter(is_for_intel_macs, needed):
+        versions = [*requirement.specifier.filter(versions)]
+    assert versions == ["48.0.1"]
 
 
 def test_the_lock_file_pins_versions_and_names_no_registry() -> None:

@@ -51,16 +51,23 @@ def test_otp_imports_no_dependency_that_is_left_out():
     assert imported & left_out == set()
 
 
+def for_all_systems(requirements):
+    return shlex.join(text for text in requirements if ";" not in text)
+
+
 @pytest.fixture(params=["full", "alone", "pipx", "uv"])
 def advice(request, tmp_path, monkeypatch):
     """Makes one of the distributions look installed. Returns the right command for each extra."""
     if request.param == "full":
         packages = FULL["project"]["optional-dependencies"]
-        return {extra: f"pip install {shlex.join(packages[extra])}" for extra in EXTRAS}
+        return {extra: f"pip install {for_all_systems(packages[extra])}" for extra in EXTRAS}
     name = ALONE["project"]["name"]
     lines = [f"Name: {name}", "Version: 1", "Requires-Dist: msgspec"]
     for extra, requirements in EXTRAS.items():
-        lines += [f"Requires-Dist: {text}; extra == '{extra}'" for text in requirements]
+        for text in requirements:
+            lines.append(
+                f"Requires-Dist: {text}{' and' if ';' in text else ';'} extra == '{extra}'"
+            )
     folder = tmp_path / f"{name.replace('-', '_')}-1.dist-info"
     folder.mkdir()
     (folder / "METADATA").write_text("\n".join(lines))
@@ -71,8 +78,9 @@ def advice(request, tmp_path, monkeypatch):
         "uv": ("uv-receipt.toml", f"uv pip install --python {shlex.quote(sys.executable)}"),
     }[request.param]
     (tmp_path / marker).touch()
-    monkeypatch.setattr(extras, "sys", SimpleNamespace(prefix=tmp_path, executable=sys.executable))
-    return {extra: f"{installer} {shlex.join(texts)}" for extra, texts in EXTRAS.items()}
+    python = SimpleNamespace(prefix=tmp_path, executable=sys.executable, platform=sys.platform)
+    monkeypatch.setattr(extras, "sys", python)
+    return {extra: f"{installer} {for_all_systems(texts)}" for extra, texts in EXTRAS.items()}
 
 
 def test_the_advice_without_cryptography(advice, monkeypatch, capsys, tmp_path):
