@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import shlex
 import time
 from pathlib import Path
 
@@ -56,7 +55,7 @@ def _run(arguments: argparse.Namespace) -> None:
         if rules.ID(pattern) or pattern.find("*") != len(pattern) - 1:
             raise UsageError(
                 f"--pattern {pattern!r} is not the start of a name followed by one *; "
-                "write it in quotes, such as 'web-*'"
+                f"write it in quotes, such as {extras.for_shell(['web-*'])}"
             )
     for node in nodes:
         if problem := rules.ID(node):
@@ -93,7 +92,7 @@ def _run(arguments: argparse.Namespace) -> None:
     now = time.time()
     if (ends := authority_ends(arguments.folder)) < now + arguments.days * 86_400:
         problem = expiry_text("these certificates work only as long as ca.pem, which", ends, now)
-        command = f"otp certs {shlex.quote(str(arguments.folder))} --renew-authority"
+        command = extras.for_shell(["otp", "certs", str(arguments.folder), "--renew-authority"])
         complain(0, f"otp certs: warning: {problem} with `{command}`, and copy it to all nodes")
 
 
@@ -105,7 +104,7 @@ CERTS = Command(
 examples:
   otp certs certs --node a --node b      creates ca.pem, ca.key, a.pem, a.key, b.pem, b.key
   otp certs certs --node c --days 30     adds a node, signed by the same certificate authority
-  otp certs certs --node web --pattern 'web-*'
+  otp certs certs --node web --pattern "web-*"
                                          creates web.pem and web.key for web-0, web-x7k2p and so on
   otp certs certs --renew --node a       replaces a.pem; a running node loads it by itself
   otp certs certs --renew-authority      replaces ca.pem

@@ -8,7 +8,8 @@ import unicodedata
 from typing import TextIO
 
 _PROGRAM = r"(?:ballot [a-z-]+(?![\w:-])|export [A-Z_]+=|pipx inject|(?:uv |\S+ -m )?pip install)"
-_COMMAND = rf"(?:^|(?<=[: ] )){_PROGRAM}(?:'[^']*'|.)*?(?= \((?:see )?`|; (?!ballot )|$)"
+_QUOTED = "'[^']*'|\"[^\"]*\""
+_COMMAND = rf"(?:^|(?<=[: ] )){_PROGRAM}(?:{_QUOTED}|.)*?(?= \((?:see )?`|; (?!ballot )|$)"
 """Matches a command without backticks. It follows a colon, or has a line of its own."""
 _WORD = re.compile(rf"( *)({_COMMAND};?|(?:`[^`]*`|(?<!\w)'[/~.][^']*'|\S)+)")
 """Matches a word with the spaces before it. A command or a quoted path counts as one word."""

@@ -43,7 +43,7 @@ from ballot.files.tables.invalid_ballots import has_only
 from ballot.files.tables.machine_records import is_marked
 from ballot.files.tables.named_columns import split_answer
 from ballot.files.tables.overvotes import with_overvote
-from ballot.files.tables.questions import ReadOptions
+from ballot.files.tables.questions import ReadOptions, for_shell
 from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
 from ballot.files.tables.shapes import SHAPES
 from ballot.files.withdrawals import printed_as
@@ -203,10 +203,9 @@ class TableBallots:
             if others := [name for name in self._ids if key(name) not in MOTION_ANSWERS]:
                 listed = ", ".join(repr(name[:80]) for name in others[:WORDS_SHOWN_MAX])
                 problem = f"the answers to a motion must be Yes, No or Abstain, not {listed}"
+                option = for_shell(["--read", "words=YES>NO"])
                 raise FileError(
-                    self._file,
-                    None,
-                    f"{problem}; replace them in the table, or use --read 'words=YES>NO'",
+                    self._file, None, f"{problem}; replace them in the table, or use {option}"
                 )
             for answer in ("Yes", "No"):  # perhaps nobody has given this one
                 if self._candidate(answer) is None:

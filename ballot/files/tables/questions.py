@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, get_args
@@ -125,7 +126,7 @@ class Answer(NamedTuple):
     def options(self) -> str:
         """Returns the options that give this answer, for a shell."""
         read = (word for value in self.read for word in ("--read", value))
-        return shlex.join([*(("--method", self.method) if self.method else ()), *read])
+        return for_shell([*(("--method", self.method) if self.method else ()), *read])
 
 
 def answer(text: str, *read: str) -> Answer:
@@ -203,4 +204,20 @@ def command(where: Path | str, options: Sequence[tuple[str, str]]) -> str:
         words += (
             [f"{name}={value}"] if value.startswith("-") else [name, value] if value else [name]
         )
-    return shlex.join(words)
+    return for_shell(words)
+
+
+def for_shell(words: Sequence[str]) -> str:
+    """Joins words for a shell, as `otp.core.system.extras` does, which is slow to import."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+
+    quoted = []
+    for word in words:
+        if re.fullmatch(r"[\w+=:./\\-]+", word):
+            quoted.append(word)
+        else:
+            # Backslashes are special only before a quote. To cmd.exe, \" would end the quoted part.
+            escaped = re.sub(r'(\\+)(?="|\Z)', r"\1\1", word).replace('"', '""')
+            quoted.append(f'"{escaped}"')
+    return " ".join(quoted)

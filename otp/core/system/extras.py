@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Literal
 
@@ -16,7 +18,7 @@ def install_command(extra: Literal["certs", "etcd", "testing", "web"]) -> str:
     """Returns the command that adds an extra to this installation."""
     requirements = _own_requirements()
     if not requirements:  # we are not installed, so this is a clone
-        return f"pip install '.[{extra}]'"
+        return for_shell(["pip", "install", f".[{extra}]"])
 
     # Our own name is not on PyPI, and the user may have no clone, so name the extra's packages.
     command = _installer()
@@ -24,7 +26,23 @@ def install_command(extra: Literal["certs", "etcd", "testing", "web"]) -> str:
         package, _, marker = requirement.partition(";")
         if shlex.split(marker) == ["extra", "==", extra]:
             command.append(package.strip())
-    return shlex.join(command)
+    return for_shell(command)
+
+
+def for_shell(words: Sequence[str]) -> str:
+    """Joins the words of a command for this system's shell. cmd.exe knows only double quotes."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+
+    quoted = []
+    for word in words:
+        if re.fullmatch(r"[\w+=:./\\-]+", word):
+            quoted.append(word)
+        else:
+            # Backslashes are special only before a quote. To cmd.exe, \" would end the quoted part.
+            escaped = re.sub(r'(\\+)(?="|\Z)', r"\1\1", word).replace('"', '""')
+            quoted.append(f'"{escaped}"')
+    return " ".join(quoted)
 
 
 def _own_requirements() -> list[str]:
