@@ -161,6 +161,8 @@ def _exit_code(error: Exception) -> int | None:
         return EXIT_USAGE
     if isinstance(error, ConsoleError | OSError | PackageMissing):
         return EXIT_FAILURE
+    if not hasattr(os, "fork"):  # the modules below do not load on Windows
+        return None
     import otp
     from ballot.cluster.node import ClusterError
     from ballot.cluster.topology import TopologyError
@@ -195,6 +197,13 @@ def wrapped(text: str, stream: TextIO) -> str:
 def tell(text: str, stream: TextIO | None = None) -> None:
     """Prints our own sentences, by default to standard output."""
     print(wrapped(text, stream or sys.stdout), file=stream, flush=True)
+
+
+def print_json(text: str) -> None:
+    """Prints JSON. Its readers expect UTF-8, so in any other encoding it stays within ASCII."""
+    if codecs.lookup(getattr(sys.stdout, "encoding", None) or "utf-8").name != "utf-8":
+        text = "".join(c if c.isascii() else json.dumps(c)[1:-1] for c in text)
+    print(text)
 
 
 def _discard_output() -> None:

@@ -21,7 +21,14 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
-from ballot.cli.command_line import ConsoleError, later_version, stderr_joins_stdout, tell, wrapped
+from ballot.cli.command_line import (
+    ConsoleError,
+    later_version,
+    print_json,
+    stderr_joins_stdout,
+    tell,
+    wrapped,
+)
 from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, SLOW, CommandTimeout, Elections, new_id
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
@@ -216,7 +223,7 @@ class ConsoleSession:
         if self._json:
             if self.notes and answer is not None:
                 answer = msgspec.to_builtins(answer) | {"notes": self.notes}
-            print(msgspec.json.encode(answer).decode())
+            print_json(msgspec.json.encode(answer).decode())
             return
         for line in lines:
             if isinstance(line, str):

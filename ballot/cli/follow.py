@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import os
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from ballot.cli.command_line import ConsoleError
+from ballot.cli.command_line import ConsoleError, needs_linux
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, follow, opened, say
 from ballot.follow.site_client import BadAddress, SiteClient
@@ -53,6 +54,8 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 
 
 def _run(arguments: argparse.Namespace) -> int:
+    if not hasattr(os, "fork"):  # Windows cannot lock the state file
+        return needs_linux("follow")
     try:
         sites = SiteClient(arguments.pages, report=say)
         path = arguments.state or Path(f"{sites.key.replace('/', '-')}.follow.json")

@@ -1,4 +1,4 @@
-"""Commands that serve pages: `ballot web` for a community, and `ballot count --page`."""
+"""`ballot web`: serves the site of a community."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import argparse
 import os
 import socket
 import sys
-import threading
-import webbrowser
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -29,8 +27,6 @@ if TYPE_CHECKING:
 
 CONNECTIONS_WAITING_MAX = 128
 """Connections that the kernel keeps until the site accepts them."""
-SCREENS = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
-"""One of these is set where a browser can open a window."""
 EXAMPLES = """examples:
   ballot web --config node.yaml            on the same machine as a node
   ballot web --community MI --port 8080    for a cluster started with `ballot cluster`
@@ -193,25 +189,3 @@ def node_file(config: Path | None, run_dir: Path | None, community: str | None =
     if not files:
         raise ConsoleError(f"the cluster has no community {community}")
     return load_node(files[0])
-
-
-def serve_page(file: Path | None) -> int:
-    """Opens the page that counts files, and answers it until Ctrl-C or the end of the terminal.
-
-    Raises ConsoleError for a `file`, which belongs on the page.
-    """
-    if file is not None:
-        raise ConsoleError("--page does not take a file: drop the file on the page instead")
-    if not installed():
-        raise ConsoleError(f"the page needs the `web` extra: {install_command('web')}")
-    from ballot.web.base.server import serve
-    from ballot.web.office.count_page import PATH, own_page
-
-    listener = socket.create_server(("127.0.0.1", 0))
-    address = f"http://127.0.0.1:{listener.getsockname()[1]}{PATH}"
-    print(f"{address} (press Ctrl-C to stop)", flush=True)
-    if any(name in os.environ for name in SCREENS):  # else a text browser would take the terminal
-        threading.Thread(target=webbrowser.open, args=[address], daemon=True).start()
-    with suppress(KeyboardInterrupt):
-        serve(own_page(), listener, on_stop=lambda: None)
-    return 0

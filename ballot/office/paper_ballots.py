@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -174,7 +175,14 @@ def check_box(
 
 @contextmanager
 def nameless_file(content: bytes) -> Iterator[Path]:
-    """Yields the path of a temporary file that vanishes with this process, even after a kill."""
+    """Yields the path of a temporary file. On Linux, it vanishes even after a kill."""
+    if sys.platform not in ("linux", "android"):
+        with tempfile.TemporaryDirectory() as folder:
+            path = Path(folder, "file")
+            path.write_bytes(content)
+            yield path
+        return
+
     with tempfile.TemporaryFile() as file:
         file.write(content)
         file.flush()

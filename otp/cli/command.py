@@ -6,6 +6,7 @@ Problems go to stderr, one line each. Only a terminal gets them wrapped.
 from __future__ import annotations
 
 import argparse
+import codecs
 import os
 import re
 import signal
@@ -165,8 +166,13 @@ def print_lines(*lines: str) -> None:
 
 
 def print_json(value: Any) -> None:
-    """Prints a value as JSON on one line."""
-    print_lines(msgspec.json.encode(value).decode())
+    """Prints a value as JSON on one line. If stdout is not UTF-8, it stays within ASCII."""
+    text = msgspec.json.encode(value).decode()
+    if codecs.lookup(getattr(sys.stdout, "encoding", None) or "utf-8").name != "utf-8":
+        import json
+
+        text = "".join(c if c.isascii() else json.dumps(c)[1:-1] for c in text)
+    print_lines(text)
 
 
 def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None:

@@ -59,6 +59,8 @@ def _import(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json({"yaml": yaml, "warnings": imported.warnings, "problems": problems})
     else:
+        if hasattr(sys.stdout, "reconfigure") and not sys.stdout.isatty():
+            sys.stdout.reconfigure(encoding="utf-8")  # a tree is never read in a code page
         print_lines(*yaml.splitlines())
         complain(OK, *(f"otp import: {warning}" for warning in imported.warnings))
         complain(

@@ -2,6 +2,7 @@
 
 A large election needs seconds and much memory, but a site must stay small. So each job is a plain
 function that runs as an `otp` task, in a new process of the site's node: see `site_node`.
+Outside Linux, it runs in a thread, without limits.
 """
 
 from __future__ import annotations
@@ -62,6 +63,8 @@ async def run(
 
 
 def _wait_for(call: Callable[[], bytes], kind: JobKind, cancelled: threading.Event) -> Any:
+    if sys.platform not in ("linux", "android"):  # no node, and only `ballot count --page`
+        return pickle.loads(call())
     try:
         with NODE.in_use():
             task = NODE.running().start_task(call, supervisor=NODE.supervisor(kind))

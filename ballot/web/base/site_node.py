@@ -9,9 +9,7 @@ The site of `ballot serve` is the child of a node, and uses this one instead.
 from __future__ import annotations
 
 import atexit
-import fcntl
 import os
-import resource
 import shutil
 import tempfile
 import threading
@@ -43,6 +41,8 @@ def limits(nice: int, oom_score: int, rlimits: dict[str, int]) -> dict[str, Any]
 
     No limit is raised above the hard limit of this process.
     """
+    import resource  # not at the top: `ballot count --page` loads this module on Windows, too
+
     allowed = {}
     for name, most in rlimits.items():
         _, hard = resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))
@@ -70,6 +70,8 @@ def _run_folder() -> Iterator[str]:
 
     It is not in the usual place, where the `otp` command would take the node for that of the user.
     """
+    import fcntl
+
     home = Path("/tmp" if os.access("/tmp", os.W_OK) else "/dev/shm")  # a container is read-only
     for left in home.glob(f"{FOLDER_PREFIX}*"):
         with suppress(OSError), _locked(left, fcntl.LOCK_EX | fcntl.LOCK_NB):
@@ -86,6 +88,8 @@ def _run_folder() -> Iterator[str]:
 
 @contextmanager
 def _locked(folder: Path, how: int) -> Iterator[None]:
+    import fcntl
+
     descriptor = os.open(folder, os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         fcntl.flock(descriptor, how)

@@ -7,7 +7,6 @@ of them. A reader that does not read is disconnected, and can continue later.
 from __future__ import annotations
 
 import asyncio
-import resource
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection
@@ -47,6 +46,8 @@ TRANSPORT = "ballot.transport"
 
 def within_open_files(limit: int) -> int:
     """Returns a limit of connections, reduced in proportion if too few files may be open."""
+    import resource  # not at the top: `ballot count --page` loads this module on Windows, too
+
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     reduced = max(limit * files // FILES_NEEDED, REDUCED_LIMIT_MIN)
     return min(limit, reduced) if files >= 0 else limit

@@ -1,6 +1,6 @@
 """The page that counts an uploaded file, at `/office/count` or on the user's own computer.
 
-The count runs in a process of its own, with limits of time and memory.
+On Linux, the count runs in a process of its own, with limits of time and memory.
 """
 
 from __future__ import annotations

@@ -2,12 +2,15 @@
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from ballot.files.tables import questions
+from otp.core.system import extras
 from tests.ballot.cli.test_verify import export, write
 from tests.ballot.files.sheets.test_workbooks import write_xlsx
 
@@ -144,6 +147,14 @@ def test_a_command_that_needs_a_node_names_linux(python, tmp_path, command):
     assert not (tmp_path / "votes").exists()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("system", ["windows"])
+def test_following_an_election_on_windows_names_linux(python):
+    with socket.create_server(("127.0.0.1", 0)) as site:
+        page = f"http://127.0.0.1:{site.getsockname()[1]}/elections/lake/board"
+        assert "needs Linux" in python("-m", "ballot", "follow", page, "--folder", "a", code=1)
+
+
 ALL_HELP = """
 from ballot.cli import command_line
 from otp.cli import main
@@ -179,3 +190,37 @@ for package in (otp, ballot):
 @pytest.mark.parametrize("system", ["macos"])
 def test_no_module_needs_linux_to_be_imported(python):
     assert "otp.mailroom.network.peers" in python("-c", ALL_MODULES)
+
+
+BUG = """
+from ballot.cli import count, main
+count.run = lambda arguments: 1 / 0
+try:
+    main(["count", "votes.csv"])
+except ZeroDivisionError:
+    print("raised")
+"""
+
+
+@pytest.mark.long
+def test_an_unexpected_error_is_not_hidden_by_another(python):
+    assert python("-c", BUG) == "raised\n"
+
+
+@pytest.mark.parametrize("for_shell", [extras.for_shell, questions.for_shell])
+@pytest.mark.parametrize(
+    ("word", "quoted"),
+    [
+        (r"votes\answers.csv", r"votes\answers.csv"),
+        ("ignore=Judge 4", '"ignore=Judge 4"'),
+        ("words=YES>NO", '"words=YES>NO"'),
+        ('say "a&b"', '"say ""a&b"""'),
+        ("our votes\\", '"our votes\\\\"'),
+        ("", '""'),
+    ],
+)
+def test_advice_on_windows_is_quoted_for_cmd_exe(monkeypatch, for_shell, word, quoted):
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", "win32")
+        line = for_shell(["ballot", word])
+    assert line == f"ballot {quoted}"

@@ -19,7 +19,7 @@ pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
-from ballot.cli.web import SCREENS
+from ballot.cli.page import SCREENS
 from ballot.election.counting.tally import METHODS
 from ballot.web.office.count_page import PATH, WAYS, own_page
 
