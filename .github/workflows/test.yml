@@ -1,4 +1,4 @@
-# The README's two commands. `.ci/run` has the long checks.
+# The README's two commands, and what works outside Linux. `.ci/run` has the long checks.
 name: Test
 
 on:
@@ -23,3 +23,25 @@ jobs:
           python-version: "3.11" # the oldest that we support
       - run: make demo
       - run: make test
+
+  # What needs no node. The other tests, and our plugins for pytest, need Linux.
+  elsewhere:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-15, macos-15-intel, windows-2025]
+        python: ["3.11", "3.14"]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install --only-binary ":all:" -c requirements.lock ".[web]" pydantic pytest
+      - name: The pools, and the commands that need no node
+        run: >-
+          python -m pytest --noconftest -o addopts=
+          tests/otp/tasks/test_everywhere.py tests/system/machines/test_commands_everywhere.py
