@@ -6,6 +6,7 @@ if the executor has its own node. `runner` executes the calls in a worker.
 
 `forked_pool` makes the workers forks of the program, and `places` records their crashes and
 numbers. `submitted_map` and `ignored_hooks` serve libraries that rely on a standard pool's inside.
+Outside Linux, `portable` has the workers of the two pools.
 
 `chunks` batches the items of a `map`. `generators` streams results, and `open_streams` keeps them
 from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`

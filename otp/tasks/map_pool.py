@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from functools import cached_property, partial
 from multiprocessing import pool as standard
 from multiprocessing.context import BaseContext
-from typing import Any, NamedTuple, Self, SupportsIndex, TypeVar
+from typing import Any, NamedTuple, Self, SupportsIndex, TypeVar, cast
 
 from otp.client.node import Node
 from otp.client.start import StartedNode
 from otp.core.errors import OtpError
+from otp.core.system.requirements import platform_problem
 from otp.tasks import ignored_hooks
 from otp.tasks.executor import Executor, map_calls
 from otp.tasks.map_jobs import Jobs
@@ -141,7 +142,7 @@ class ProcessPool(standard.Pool):
             fork = _would_fork(context)
         self.__context, self.__fork = context, fork
 
-        self._executor = _Executor(
+        self._executor = _executor_class()(
             processes,
             initializer=initializer,
             initargs=() if initializer is None else tuple(initargs),
@@ -333,6 +334,14 @@ class ProcessPool(standard.Pool):
         with self._pool_jobs.submitting(feeder, self):
             threading.Thread(target=feed, name="otp.ProcessPool.imap", daemon=True).start()
         return IMapIterator(feeder, is_ordered=is_ordered, has_chunks=chunksize > 1)
+
+
+def _executor_class() -> type[_Executor]:
+    if not platform_problem():
+        return _Executor
+    from otp.tasks.portable import PoolExecutor
+
+    return cast(type[_Executor], PoolExecutor)  # it has all that this module uses
 
 
 def _mention_hooks(pool: ProcessPool, context: BaseContext | None) -> None:

@@ -6,13 +6,17 @@ So it also applies to the processes that a command starts.
 import ctypes
 import enum
 import importlib
+import multiprocessing.popen_fork
 import os
 import select
 import selectors
+import shutil
 import signal
 import socket
+import subprocess
 import sys
 import time
+import types
 
 ONLY_LINUX = {
     os: "O_PATH EFD_ MFD_ eventfd memfd_ pidfd_ pipe2 posix_fa setres sched_ setxattr",
@@ -62,6 +66,22 @@ def without_owner(stat):
     return read
 
 
+def spawn_by_default(methods):
+    contexts = multiprocessing.context._concrete_contexts
+    for method in contexts.keys() - set(methods):
+        del contexts[method]
+    default = multiprocessing.context._default_context
+    default._default_context = contexts["spawn"]
+    multiprocessing.get_all_start_methods = default.get_all_start_methods = methods.copy
+
+
+def keep_what_windows_does_otherwise():
+    """These parts of the standard library work there, without the names that they use here."""
+    subprocess.signal = multiprocessing.popen_fork.signal = types.SimpleNamespace(**vars(signal))
+    shutil._use_fd_functions = False
+    shutil._rmtree_impl = shutil._rmtree_unsafe  # from Python 3.13
+
+
 def pretend(system):
     for name in REAL_MODULES.split():
         importlib.import_module(name)
@@ -70,7 +90,9 @@ def pretend(system):
     selectors.DefaultSelector = selectors.SelectSelector
     sys.addaudithook(hide_proc)
     sys.platform = "darwin"
+    spawn_by_default(["spawn"] if system == "windows" else ["spawn", "fork", "forkserver"])
     if system == "windows":
+        keep_what_windows_does_otherwise()
         sys.platform = "other"  # for "win32", libraries would import modules that Linux lacks
         remove(ONLY_POSIX)
         sys.modules.update(dict.fromkeys(POSIX_MODULES))
