@@ -5,12 +5,14 @@ from __future__ import annotations
 import functools
 import pickle
 from collections.abc import Callable
+from types import FunctionType
 from typing import Any, ClassVar
 
 from otp.core import pickling, raised, script
 from otp.core.errors import NoProcess, ServerDown, TaskFailed
+from otp.core.importer import is_importable
 from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
-from otp.core.pickled import Pickled
+from otp.core.pickled import Pickled, Reduced
 from otp.core.script import Need, Snapshot
 from otp.core.text import format_value
 
@@ -25,6 +27,8 @@ FUNCTION_BYTES_MAX = 64 * 1024
 UNKNOWN_FUNCTION = b"unknown function"
 NAME_CHARS_MAX = 100
 """Longer names of functions are cut."""
+NAMES_MAX = 1024
+"""The names of a script's functions whose pickles are kept."""
 
 
 class RunTask(Request[bytes], frozen=True, tag="otp.Run"):
@@ -76,7 +80,9 @@ class PackedFunction:
         self._snapshot = snapshot = snapshot or script.snapshot
         self._others: dict[frozenset[Need], PackedFunction] = {}
         self._calls = 0
-        data = None if needs else pickling.dumps_by_name(function)
+        data = _dump_name(function, needs, snapshot)
+        if data is None and not needs:
+            data = pickling.dumps_by_name(function)
         dump_all: Callable[[], bytes | Pickled] | None = None
         if data is None:
             self._program, data, dump_all = _dump_from_script(function, needs, snapshot)
@@ -110,6 +116,36 @@ class PackedFunction:
         elif self._dump_all is not None:
             data = self._dump_all()
         return RunCall(data, arguments, number, self._digest, self._program.id, is_last)
+
+
+def _dump_name(function: Any, needs: frozenset[Need], snapshot: Snapshot) -> bytes | None:
+    """A short cut to the usual pickle of a function that its workers find by its name.
+
+    It asks each time whether the name still means this function, and keeps no function alive.
+    """
+    if type(function) not in _NAMED:
+        return None
+    name = getattr(function, "__qualname__", "")
+    if not name or not hasattr(function, "__module__"):  # a cache around an object has neither
+        return None
+    if function.__module__ != script.MAIN:
+        return pickle.dumps(function, 5) if not needs and is_importable(function) else None
+
+    program = script.current()
+    if program.id != snapshot.runs or program.variables.get(name) is not function:
+        return None
+    if not name.isidentifier() or (needs and any(owner is not program for owner, _ in needs)):
+        return None
+    return _dump_reference(program.id, name)
+
+
+_NAMED = (FunctionType, type, type(functools.cache(len)))
+
+
+@functools.lru_cache(NAMES_MAX)
+def _dump_reference(program: str, name: str) -> bytes:
+    found = pickle.dumps(Reduced(script.find, (program, name)), 5)
+    return pickle.dumps(Reduced(script.load, (program, 0, (), found, [])), 5)
 
 
 def _dump_from_script(
@@ -171,7 +207,7 @@ def task_name(function: Callable[..., Any]) -> str:
     while isinstance(function, functools.partial):
         function = function.func
     name = getattr(function, "__name__", type(function).__name__)
-    return "".join(c for c in name if c.isalnum() or c == "_")[:NAME_CHARS_MAX] or "task"
+    return "".join([c for c in name if c.isalnum() or c == "_"])[:NAME_CHARS_MAX] or "task"
 
 
 def task_error(name: str, error: Exception) -> Exception:
