@@ -34,11 +34,10 @@ Timestamp,Email Address,Vote [Ann],Vote [Ben]
 11/1/2026 10:00,c@example.org,2,1
 11/1/2026 10:01,a@example.org,2,1
 """
+SIMULATED = [pytest.param("macos", marks=pytest.mark.long), "windows"]
 
-pytestmark = pytest.mark.long
 
-
-@pytest.fixture(scope="module", params=["macos", "windows"] if sys.platform == "linux" else [""])
+@pytest.fixture(scope="module", params=SIMULATED if sys.platform == "linux" else [""])
 def environ(request, tmp_path_factory):
     """The variables of a Python of that system. It writes to pipes in a code page."""
     variables = {**os.environ, "PYTHONIOENCODING": "cp1252"}
@@ -70,6 +69,7 @@ def run(environ, tmp_path):
     return run
 
 
+@pytest.mark.long
 def test_a_count_prints_json_and_writes_files_in_utf8(run, tmp_path):
     (tmp_path / "votes.csv").write_bytes(VOTES)
     files = ("--csv", "a.csv", "--html", "a.html", "--rcvis", "a.json")
@@ -81,27 +81,32 @@ def test_a_count_prints_json_and_writes_files_in_utf8(run, tmp_path):
         assert NAME in (tmp_path / name).read_text("utf-8")
 
 
+@pytest.mark.long
 def test_a_workbook_is_counted(run):
     assert b"Ann Ames won" in run("ballot", "count", WORKBOOK).stdout
 
 
+@pytest.mark.long
 def test_an_export_is_verified(run, tmp_path):
     done = run("ballot", "verify", write(tmp_path, export(tmp_path)), "--json")
     assert json.loads(done.stdout.decode())["verified"]
 
 
+@pytest.mark.long
 def test_the_problems_of_a_tree_are_json(run, tmp_path):
     (tmp_path / "tree.yaml").write_text(f"{{id: root, children: [], {NAME}: 1}}", "utf-8")
     done = run("otp", "check", "tree.yaml", "--json", code=2)
     assert NAME in json.loads(done.stdout.decode())["problems"][0]["message"]
 
 
+@pytest.mark.long
 def test_an_imported_tree_is_utf8(run, tmp_path):
     (tmp_path / "Procfile").write_text("web: greet Zoë Łącka\n", "utf-8")
     (web,) = yaml.safe_load(run("otp", "import", "Procfile").stdout.decode())["children"]
     assert "Łącka" in str(web["command"])
 
 
+@pytest.mark.long
 def test_certificates_are_made(run, tmp_path):
     done = run("otp", "certs", "Zoë", "--node", "a", "--json")
     assert tmp_path / "Zoë/a.pem" in [tmp_path / name for name in json.loads(done.stdout.decode())]
@@ -110,6 +115,7 @@ def test_certificates_are_made(run, tmp_path):
 # ---------------------------------------------------------------- suggested commands
 
 
+@pytest.mark.long
 def test_each_suggested_count_runs_in_the_shell(run, tmp_path):
     file = Path("our votes", "Q&A (Responses).csv")
     (tmp_path / file.parent).mkdir()
@@ -122,6 +128,7 @@ def test_each_suggested_count_runs_in_the_shell(run, tmp_path):
     assert [output[:7] for output in outputs] == [b"Ann won", b"Ben won"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("for_shell", [extras.for_shell, questions.for_shell])
 def test_the_shell_passes_on_each_word(run, tmp_path, for_shell):
     words = ["a b", "jinja2>=3.1", 'say "a&b"', "a b\\", 'a\\"b', "it's", "50%", "^(a|b)", ""]
@@ -140,27 +147,32 @@ def write_project(folder, node="release: current", child="args: {port: 1}"):
     (folder / "tree.yaml").write_text(tree)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("node", "more"), [("release: current", ""), ("", ", cwd: current")])
 def test_a_check_finds_the_code_where_a_node_would(run, tmp_path, node, more):
     write_project(tmp_path, node, f"args: {{port: 1}}{more}")
     assert b"ok: 1 child" in run("otp", "check", "tree.yaml").stdout
 
 
+@pytest.mark.long
 def test_a_check_reads_the_classes_of_a_release(run, tmp_path):
     write_project(tmp_path, child="args: {prot: 1}")
     assert b"prot" in run("otp", "check", "tree.yaml", code=2).stderr
 
 
+@pytest.mark.long
 def test_a_check_misses_the_folder_of_a_release(run, tmp_path):
     write_project(tmp_path, node="release: other")
     assert b"there is no release folder" in run("otp", "check", "tree.yaml", code=2).stderr
 
 
+@pytest.mark.long
 def test_a_check_accepts_another_python(run, tmp_path):
     write_project(tmp_path, node=f"release: current, python: '{sys.executable}'")
     assert b"ok: 1 child" in run("otp", "check", "tree.yaml").stdout
 
 
+@pytest.mark.long
 def test_loading_a_release_leaves_the_path_alone(run, tmp_path):
     write_project(tmp_path)
     program = "import otp, sys\npath = [*sys.path]\notp.load('tree.yaml')\nassert sys.path == path"
@@ -168,6 +180,7 @@ def test_loading_a_release_leaves_the_path_alone(run, tmp_path):
     run("program")
 
 
+@pytest.mark.long
 def test_the_shop_example_passes_its_check(run):
     assert b"ok: " in run("otp", "check", ROOT / "examples/shop/supervisors.yaml").stdout
 
@@ -212,14 +225,17 @@ def upload(environ, tmp_path_factory):
     assert [*temporary.iterdir()] == []
 
 
+@pytest.mark.long
 def test_the_page_counts_a_table(upload):
     assert f"{NAME} won" in upload("votes.csv", VOTES).text
 
 
+@pytest.mark.long
 def test_the_page_counts_a_workbook(upload):
     assert "Ann Ames won" in upload("votes.xlsx", WORKBOOK.read_bytes()).text
 
 
+@pytest.mark.long
 def test_the_page_names_a_broken_file(upload):
     assert "The file was not counted. a.zip" in upload("a.zip", b"PK\x03\x04 cut off").text
 
