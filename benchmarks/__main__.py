@@ -38,6 +38,7 @@ BENCHMARKS: Final = (
         "cost",
         "executor_cost",
         "forks",
+        "pools",
         "restart_cost",
         "sizes",
         "age",

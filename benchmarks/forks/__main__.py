@@ -67,7 +67,7 @@ def pss_mib(pid: int) -> float:
 def answer(program: subprocess.Popen[str]) -> float:
     assert program.stdout is not None
     if not (line := program.stdout.readline()):
-        raise RuntimeError(f"forks: {program.args!r} has exited; see its log above")
+        raise RuntimeError(f"{program.args!r} has exited; see its log above")
     return float(line)
 
 

@@ -131,6 +131,11 @@ def separate_tables(run: Run) -> dict[str, str]:
         pairs = msgspec.convert(run.figure(step, "forks"), dict[str, tuple[Sample, Sample]])
         blocks["forks"] = f"{forks_table(pairs)}\n\n{_conditions_of(output)}"
         blocks["fork targets"] = table(row for row in run.rows(step) if row.target)
+    if output := run.outputs.get(step := "pools"):
+        rows = [run.row(step, f"pools: ({title}.*);", "{}") for title in ("create", "the same")]
+        times = _table(("CPU time, four workers", "`otp`", "`multiprocessing`"), rows)
+        blocks["pools"] = f"{times}\n\n{_conditions_of(output)}"
+        blocks["pool targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get(step := "sizes:plot"):
         times = _sizes(run.figure(step, "sizes"), run.figure(step, "recovery_seconds"))
         blocks["sizes"] = f"{times}\n\n{_conditions_of(output)}"

@@ -149,6 +149,8 @@ start_task with a list of 100,000 objects of the script; floor: a call of an exe
 start_task with a dict of 500,000 texts; floor: a call of an executor
 web: a result page, and the smallest page
 votes: a ballot from the page
+pools: create a pool; floor: the standard pool
+pools: the same without a fork; floor: the standard pool
 hall: the slowest page while 80 vote at once
 server: memory with officers and 4 open questions
 server: the same with 20 final ones

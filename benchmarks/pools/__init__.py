@@ -1,0 +1,1 @@
+"""What our pools cost beside the standard ones: to create them, and for each call."""
