@@ -185,7 +185,7 @@ class _Worker:
         self.is_busy = True
         self._follows_crash = False
         self._spawn()  # in the caller, who then learns of `initargs` that cannot be pickled
-        self.thread = threading.Thread(target=self._keep_up, name="otp.worker", daemon=True)
+        self.thread = threading.Thread(target=self._keep_up, name="otp pool", daemon=True)
 
     def _spawn(self) -> None:
         context = multiprocessing.get_context("spawn")

@@ -62,7 +62,7 @@ def _interpreter() -> str:
 
 def _is_host(name: str) -> bool:
     """Whether this program embeds Python. An unusual name alone may be a wrapper that works."""
-    if not name or name.startswith("uwsgi"):  # Debian has "uwsgi_python311"
+    if name.startswith("uwsgi"):  # Debian has "uwsgi_python311"
         return True
     is_embedded = not sys.orig_argv or "uwsgi" in sys.modules or "mod_wsgi" in sys.modules
     return is_embedded and "python" not in name

@@ -137,7 +137,6 @@ def test_each_hook_that_is_never_called_gets_one_line(run):
         ("/usr/bin/uwsgi-core", "", True),
         ("/usr/bin/uwsgi_python311", "uwsgi", True),
         ("/usr/sbin/httpd", "mod_wsgi", True),
-        ("", "", True),
         ("/opt/other/python3", "uwsgi", False),
         ("/opt/wrapper.sh", "", False),
     ],
