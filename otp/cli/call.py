@@ -10,16 +10,19 @@ import shlex
 import sys
 import time
 from collections.abc import Generator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import msgspec
 
 import otp
 from otp.cli.command import (
+    FAILURE,
+    OK,
     Command,
     UsageError,
     ask,
+    complain,
     connection_to,
     duration,
     is_terminal,
@@ -38,12 +41,12 @@ from otp.client.control.selection import Selection, find
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec
-from otp.core.errors import CallTimeout, NoProcess, OtpError, Undecodable
+from otp.core.errors import CallTimeout, NoProcess, OtpError, SomeFailed, Undecodable
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
 from otp.core.text import format_value
 from otp.values.printable import without_marks
-from otp.worker.handles import CALL_SECONDS
+from otp.worker.handles import CALL_SECONDS, HandleOwner
 from otp.worker.methods import END, TYPE_ARGUMENT, Stream
 from otp.worker.streams import StreamReader
 
@@ -116,7 +119,7 @@ def _struct(tag: Any, fields: dict[str, Any]) -> Any:
         raise ValueError(f"{system_class.__name__}: {error}") from None
 
 
-def _call(arguments: argparse.Namespace) -> None:
+def _call(arguments: argparse.Namespace) -> int:
     try:
         words = [sys.stdin.read()] if arguments.request == ["-"] else arguments.request
         request = parse_request(words)
@@ -126,11 +129,49 @@ def _call(arguments: argparse.Namespace) -> None:
     with (
         closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client,
         closing(ReleaseModules(arguments.run_dir)),
-        closing(_replies(client, arguments, request)) as replies,
     ):
-        for reply in replies:
-            print_lines(msgspec.json.encode(without_marks(reply), enc_hook=repr).decode())
-            sys.stdout.flush()
+        if arguments.all:
+            return _call_all(client, arguments, request)
+        with closing(_replies(client, arguments, request)) as replies:
+            for reply in replies:
+                _print_reply(reply)
+    return OK
+
+
+def _print_reply(reply: Any) -> None:
+    print_lines(msgspec.json.encode(without_marks(reply), enc_hook=repr).decode())
+
+
+def _call_all(client: Client, arguments: argparse.Namespace, request: Any) -> int:
+    """Prints the replies by address, and a line on stderr for each worker or node without one."""
+    from otp.worker.all_handles import Round
+
+    async def send(owner: HandleOwner, to: str, seconds: float) -> Any:
+        reply = await owner.call(to, request, timeout=seconds)
+        if _is_stream(reply):
+            raise OtpError("the method is a generator; call this worker without --all")
+        return reply
+
+    path, at, node = arguments.path.partition("@")
+    if path.startswith(("<", "via:")):
+        raise UsageError("--all needs the path or name of a child")
+    with suppress(OtpError):  # it is a name, or only other nodes have it
+        path = find(ask(arguments, NodeInfo()), path).address or path
+    round_ = Round(f"call {codec.describe(request)}", path + at + node, send, arguments.timeout)
+
+    try:
+        _print_reply(round_.block(*client._blocking_caller(), return_exceptions=False))
+    except SomeFailed as failed:
+        _print_reply(failed.results)
+        lines = (f"{to}: {type(error).__name__}: {error}" for to, error in failed.errors.items())
+        return complain(FAILURE, *(f"otp call: {line}" for line in lines))
+    except ValueError as error:  # the node's refusal of this kind of child
+        raise UsageError(str(error)) from None
+    return OK
+
+
+def _is_stream(reply: Any) -> bool:
+    return isinstance(reply, dict) and reply.get("type") == Stream.__struct_config__.tag
 
 
 def _replies(
@@ -143,7 +184,7 @@ def _replies(
 
     try:
         reply = _reply(client, arguments, request)
-        if isinstance(reply, dict) and reply.get("type") == Stream.__struct_config__.tag:
+        if _is_stream(reply):
             stream, name = msgspec.convert(reply, Stream), codec.describe(request)
             yield from StreamReader(client.call, client.cast, stream, name, load).items(
                 arguments.timeout
@@ -229,6 +270,8 @@ def _call_arguments(parser: argparse.ArgumentParser) -> None:
         f"1m (default: {CALL_SECONDS:g}s)"
     )
     parser.add_argument("--timeout", metavar="TIME", type=_timeout, default=CALL_SECONDS, help=text)
+    text = "call every worker of a pool, or every replica; with 'PATH@*', on every node"
+    parser.add_argument("--all", action="store_true", help=text)
 
 
 # ---------------------------------------------------------------- otp shell
@@ -325,6 +368,8 @@ examples:
   otp call model count text=hi          a method of an actor; a stream prints each item
   otp call via:accounts:ann deposit amount=5
                                         a method of the key `ann` in a durable child
+  otp call --all 'models@*' load version=2
+                                        every worker on every node; prints the replies by address
   otp call counter Add n=5              a request to a GenServer
   otp call pool/w1 '{"type": "Add", "n": 5}' --timeout 1s
   otp call counter - < request.json
@@ -334,7 +379,8 @@ Each VALUE is JSON or plain text: n=5 is a number, and n='"5"' is a string. Any 
 that cannot be represented as JSON is printed as its repr(). Write a pydantic model as an object,
 and a numpy array as a list.
 
-exit codes: 0 success; 1 there was no reply, or the server refused the request""",
+exit codes: 0 success; 1 there was no reply, or the server refused the request; with --all, that
+happened for any worker or node""",
 )
 SHELL = Command(
     arguments=(_shell_arguments, node_arguments),

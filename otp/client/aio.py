@@ -259,6 +259,17 @@ class AsyncNode(AsyncNames):
             cls, to, timeout=timeout, key=key, request_id=request_id, direct=direct
         )
 
+    def ref_all(
+        self,
+        cls: type,
+        to: str,
+        *,
+        timeout: float | None = None,
+        return_exceptions: bool = False,
+    ) -> Any:
+        """Works like `otp.Node.ref_all`, with methods that you await."""
+        return self.client.ref_all(cls, to, timeout=timeout, return_exceptions=return_exceptions)
+
     def keys(self, path: str, *, timeout: float = 5.0) -> AsyncIterator[str]:
         """Iterates over all keys of the durable child at `path`, in the same order as `sorted`::
 

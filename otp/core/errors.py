@@ -94,6 +94,22 @@ class NoProcess(OtpError, LookupError):
         super().__init__(text)
 
 
+class SomeFailed(OtpError):
+    """A call through `ref_all` has failed for some workers or nodes. The others have run it.
+
+    `results` and `errors` are by address. A node that was not reached has one entry in `errors`.
+    """
+
+    _NAMES_MAX = 5
+
+    def __init__(self, *, what: str, results: dict[str, Any], errors: dict[str, Exception]) -> None:
+        self.what, self.results, self.errors = what, results, errors
+        names = [f"{to} ({type(error).__name__})" for to, error in errors.items()]
+        if more := names[self._NAMES_MAX :]:
+            names[self._NAMES_MAX :] = [f"and {len(more)} more"]
+        super().__init__(f"{what} failed for {', '.join(names)}; {len(results)} succeeded")
+
+
 class NotRestarted(CallTimeout, NoProcess):
     """The child at this address was being restarted during the whole timeout of a call."""
 

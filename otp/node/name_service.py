@@ -23,6 +23,7 @@ from otp.core.requests import (
     Members,
     MonitorGroup,
     Nodes,
+    PlacesOf,
     Register,
     RootId,
     SeeData,
@@ -55,8 +56,8 @@ class NameService:
 
     `send` sends a message to the mailroom, `send_signal` one to a worker that must not miss it.
     `set_peers` replaces the other nodes. `has_worker` says whether a pid is that of a worker here.
-    `will_run` answers `WillRun`. `is_reserved` says whether the keys of a registry belong to a
-    child, so that the worker with a given pid must not take them.
+    `will_run` and `places_of` answer those requests. `is_reserved` says whether the keys of a
+    registry belong to a child, so that the worker with a given pid must not take them.
     """
 
     def __init__(
@@ -73,6 +74,7 @@ class NameService:
         set_peers: Callable[[dict[str, str]], None],
         has_worker: Callable[[str], bool],
         will_run: Callable[[str], bool],
+        places_of: Callable[[str], list[str]],
         is_reserved: Callable[[str, str], bool],
         see_data: Callable[[SeeData], int],
     ) -> None:
@@ -98,6 +100,7 @@ class NameService:
             SetPeers: lambda r, _: set_peers(r.peers),
             Whereis: lambda r, _: addresses.whereis(r.address),
             WillRun: lambda r, _: will_run(r.address),
+            PlacesOf: lambda r, _: places_of(r.address),
             Register: self._register,
             Unregister: self._unregister,
             Lookup: lambda r, _: self._registries.lookup(r.registry, r.key),

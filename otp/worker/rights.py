@@ -51,6 +51,7 @@ NODE_RIGHTS = {
     **grant(Senders.ANYONE, r.Lookup | r.KeysOf | r.Members | r.WhichGroups),
     **grant(Senders.LOCAL_WORKERS, r.Register | r.Unregister | r.JoinGroup | r.LeaveGroup),
     **grant(Senders.LOCAL_WORKERS, r.MonitorGroup | r.DemonitorGroup | r.LeaseSeconds),
+    **grant(Senders.LOCAL_WORKERS, r.PlacesOf),
 }
 
 
