@@ -10,6 +10,8 @@ import shutil
 import signal
 import subprocess
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import httpx
@@ -241,4 +243,15 @@ def test_the_page_names_a_broken_file(upload):
 
 
 def test_the_page_keeps_its_limit_on_the_size_of_a_file(upload):
-    assert upload("votes.csv", VOTES + b"1,2\n" * 5_000_000).status_code == 413
+    # The page closes the connection. If a body were still on its way, the answer could be lost.
+    address = upload("votes.csv", VOTES).url
+    headers = {
+        "Origin": f"http://{address.host}:{address.port}",
+        "Content-Type": "multipart/form-data; boundary=B",
+        "Content-Length": "20000001",
+    }
+    with closing(HTTPConnection(address.host, address.port, timeout=SECONDS_MAX)) as connection:
+        connection.request("POST", address.path, headers=headers)
+        with connection.getresponse() as answer:
+            assert answer.status == 413
+            assert b"smaller file" in answer.read()
