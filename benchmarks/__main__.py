@@ -39,6 +39,7 @@ BENCHMARKS: Final = (
         "executor_cost",
         "forks",
         "pools",
+        "all_workers",
         "restart_cost",
         "sizes",
         "age",

@@ -136,6 +136,11 @@ def separate_tables(run: Run) -> dict[str, str]:
         times = _table(("CPU time, four workers", "`otp`", "`multiprocessing`"), rows)
         blocks["pools"] = f"{times}\n\n{_conditions_of(output)}"
         blocks["pool targets"] = table(row for row in run.rows(step) if row.target)
+    if output := run.outputs.get(step := "all_workers"):
+        rows = [run.row(step, f"one of ({size} workers);", "{}") for size in (20, 200)]
+        times = _table(("CPU time per worker", "`ref_all`", "one call to each"), rows)
+        blocks["all workers"] = f"{times}\n\n{_conditions_of(output)}"
+        blocks["all workers targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get(step := "sizes:plot"):
         times = _sizes(run.figure(step, "sizes"), run.figure(step, "recovery_seconds"))
         blocks["sizes"] = f"{times}\n\n{_conditions_of(output)}"

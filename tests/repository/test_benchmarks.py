@@ -151,6 +151,8 @@ web: a result page, and the smallest page
 votes: a ballot from the page
 pools: create a pool; floor: the standard pool
 pools: the same without a fork; floor: the standard pool
+ref_all: one of 20 workers; floor: one call to each
+ref_all: one of 200 workers; floor: one call to each
 hall: the slowest page while 80 vote at once
 server: memory with officers and 4 open questions
 server: the same with 20 final ones
