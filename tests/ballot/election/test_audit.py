@@ -12,6 +12,9 @@ from ballot.election.envelopes import part_hash
 from ballot.election.opening import ABSENT_MS, ballots_hash_of
 from ballot.election.rules import ballots_counted
 from ballot.election.state import Election
+from tests.ballot.election.counting.test_shares import HASHES as OWNERS
+from tests.ballot.election.counting.test_shares import NEW, House
+from tests.ballot.election.test_paper_ballots import hall, slips
 from tests.ballot.samples import AT, KEY, accept, cast, command, definition, ranked, refuse
 from tests.ballot.secret import CODES, Vote, audit, secret_definition
 
@@ -163,3 +166,32 @@ def test_earlier_versions_have_recorded_codes_without_an_effect():
         log.append(event(log, m.VotersRemoved, codes, (), 0, id=bytes([number]) * 16))
     assert audit(KEY, log).removed == {a, b}
     assert broken(log, event(log, m.VotersAdded, (a,)))[0] == "voters_added"  # it never comes back
+
+
+def test_a_ballot_after_the_closing_time_counts_only_in_the_batch_that_made_the_close_due():
+    """The writer follows the schedule before each batch, whose events have the same time."""
+    timed = replace(definition(roll="codes"), closes=AT + 1)
+    add = command(m.AddVoters, credentials=(code_hash(CODES[0]),))
+    state = Election()
+    log = accept(state, command(m.CreateElection, definition=timed), add)
+    opens, casts = accept(state, command(m.OpenElection), cast(CODES[0]), at=AT + 1)
+    assert audit(KEY, [*log, opens, casts]) == state
+
+    log.append(replace(opens, at=AT))
+    other = event(log, m.VotersAdded, (bytes(16),), at=AT + 1)
+    late = ("ballot_casted", "this ballot was cast after the closing time")
+    assert broken(log, casts) == broken(log, other, casts) == late
+
+
+def test_an_officer_can_enter_the_box_alone():
+    meeting = hall()
+    meeting.events[-2] = replace(meeting.events[-2], actor="Ann")  # no schedule opens this vote
+    meeting.does(m.CountSlips, **slips((1, ranked("a"))))
+    assert audit(KEY, meeting.events) == meeting.state
+
+
+def test_a_new_code_can_get_another_share():
+    house = House()
+    change = {"credentials": OWNERS[:1], "replacements": (NEW,), "shares": (7_000,)}
+    house.does(m.RemoveVoters, **change, ballots=(b"",))
+    assert audit(KEY, house.events).shares[NEW] == 7_000

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ballot.election.candidates import changes_problem, present, sentences, without
+from ballot.election.candidates import changes_problem, present, sentences, with_names, without
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import METHODS, CountInputs, count
 from ballot.election.history import History
@@ -186,6 +186,14 @@ def test_two_officers_agree_and_the_history_has_the_names_of_that_time() -> None
         "c is now called Cora.",
         "Cora has withdrawn, and gets no votes.",
     )
+
+
+@pytest.mark.parametrize(
+    ("view", "names"), [(present, ["Ada", "b"]), (with_names, ["Ada", "b", "c"])]
+)
+def test_a_definition_gets_the_corrected_names(view: Any, names: list[str]) -> None:
+    changed = view(definition(), CandidateChanges(("c",), (NewName("a", "Ada"),)))
+    assert [each.name for each in changed.contest.candidates] == names
 
 
 def test_a_change_ends_only_requests_for_the_same_candidate() -> None:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.msgpack import encode
 
-from ballot.election.codes import ALPHABET, code_hash, new_code, normal_code
+from ballot.election.codes import ALPHABET, code_hash, code_hashes, new_code, normal_code
 from ballot.election.messages import (
     AddVoters,
     Ballot,
@@ -81,6 +81,11 @@ def test_what_cannot_be_a_code(text: str) -> None:
 
 
 # --- the log -------------------------------------------------------------------------------------
+
+
+def test_a_list_of_codes_has_the_same_hashes_as_each_one() -> None:
+    code = new_code(bytes(10))
+    assert code_hashes([code, "no code"]) == (code_hash(code),)
 
 
 def test_the_log_has_no_code_and_a_hash_never_votes() -> None:

@@ -146,6 +146,7 @@ def test_without_a_closing_time_the_count_closes_the_vote() -> None:
     ("content", "reason", "text"),
     [
         (slips((1, ranked("a")), box=2), "bad_ballot", "2 ballots were in the box, but 1 "),
+        (slips((2, ranked("a")), box=1), "bad_ballot", "1 ballot was in the box, but 2 were "),
         (slips((2, ranked("a")), (-1, ranked("b"))), "bad_ballot", "in the box"),
         (slips((2, ranked("a"))), "bad_ballot", "only 1 member "),
         (slips((1, ranked("a")), given=0), "wrong_version", "reload"),
@@ -155,6 +156,13 @@ def test_without_a_closing_time_the_count_closes_the_vote() -> None:
 )
 def test_contents_that_the_box_cannot_have(content: dict[str, Any], reason: str, text: str) -> None:
     assert text in hall().refused(CountSlips, reason, **content)
+
+
+def test_a_box_with_too_many_ballots_is_refused_with_both_numbers() -> None:
+    meeting = hall()
+    meeting.does(GiveSlips, credentials=HASHES[1:2])
+    text = meeting.refused(CountSlips, "bad_ballot", **slips((3, ranked("a")), given=2))
+    assert "3 paper ballots were entered, but only 2 members were given one" in text
 
 
 def test_without_paper_there_is_nothing_to_enter() -> None:

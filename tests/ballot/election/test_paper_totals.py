@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ballot.cluster.versions import level_of
 from ballot.election import messages as m
 from ballot.election.paper_ballots import box_number, count_problem
-from ballot.election.paper_totals import totals_problem, with_totals_rule
+from ballot.election.paper_totals import is_exact_without, totals_problem, with_totals_rule
 from ballot.election.rules import ballots_counted, count_inputs
 from ballot.files.dataset import counted, exported
 from ballot.files.export.folder import load, save
@@ -50,6 +50,23 @@ def test_exactly_the_totals_of_some_valid_ballots_are_accepted():
         for votes in product(range(size + 2), repeat=len(IDS)):
             totals = m.Totals(size, tuple((id, n) for id, n in zip(IDS, votes, strict=True) if n))
             assert (totals_problem(sealed, totals) is None) == (votes in possible), totals
+
+
+def test_too_few_votes_are_refused_with_both_numbers():
+    problem = totals_problem(BOARD, m.Totals(3, (("ann", 2),)))
+    assert problem == "there are fewer votes (2) than valid ballots (3)"
+
+
+@pytest.mark.parametrize(
+    ("totals", "gone", "is_exact"),
+    [
+        (TOTALS, ["ben"], True),  # Ann is on each ballot
+        (m.Totals(3, (("ann", 2), ("ben", 1), ("cleo", 1))), ["ann"], False),
+        (m.Totals(2, (("ann", 2),)), ["ann"], True),
+    ],
+)
+def test_totals_can_hide_how_many_ballots_become_blank(totals, gone, is_exact):
+    assert is_exact_without(totals, 2, gone) == is_exact
 
 
 def test_the_rules_check_totals_against_the_box_and_the_candidates():

@@ -16,6 +16,8 @@ from ballot.election.validation import (
     NAME_CHARS_MAX,
     choice_problem,
     definition_problem,
+    motion_answers,
+    new_rules,
 )
 from tests.ballot.samples import chosen, contest, definition, ranked, spoilt
 
@@ -41,6 +43,7 @@ def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
         ({"candidates": (Candidate("a", "A"), Candidate("a", "B"))}, "'a' is used twice"),
         ({"candidates": (Candidate("*", "Star"),)}, "'*' is used twice, or reserved"),
         ({"candidates": (Candidate("", "Nobody"),)}, "candidate id is empty"),
+        ({"candidates": (Candidate("a", ""),)}, "the name is empty"),
         ({"candidates": (Candidate("a", LONG),)}, f"has {NAME_CHARS_MAX + 1} characters"),
         ({"seats": 0}, f"seats is 0, expected 1 to {CANDIDATES_MAX}"),
         ({"seats": 1001}, "seats is 1001, expected 1 to"),
@@ -59,6 +62,7 @@ def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
         ({"method": "schulze", "rules": Rules(default_option="z")}, "'z' is not a candidate"),
         ({"method": "schulze", "rules": Rules(quorum="many")}, "'many' is not a quorum such as 45"),
         ({"method": "schulze", "rules": Rules(majority="most")}, "'most' is not a ratio such as"),
+        ({"rules": Rules(threshold="most")}, "'most' is not a share such as"),
         (
             {"method": "motion", "rules": Rules()},
             "candidates of a motion are yes, no and, optionally",
@@ -70,8 +74,28 @@ def test_a_faulty_definition_is_named(changes: dict[str, Any], says: str) -> Non
     assert says in (definition_problem(faulty) or "accepted")
 
 
+def test_a_name_can_be_as_long_as_the_limit() -> None:
+    assert definition_problem(Definition(LONG[:NAME_CHARS_MAX], contest())) is None
+
+
 def test_a_definition_needs_a_title() -> None:
     assert definition_problem(Definition("", contest())) == "the title is empty"
+
+
+def test_the_answers_to_a_motion_are_found_by_id_or_name() -> None:
+    answers = (Candidate("1", "Yes"), Candidate("NO", "Against"))
+    motion = msgspec.structs.replace(contest("motion"), candidates=answers)
+    assert motion_answers(motion) == {"yes": "1", "no": "NO"}
+
+
+@pytest.mark.parametrize(
+    ("given", "is_needed"),
+    [({"majorities": ["2/3 of votes"]}, True), ({"quorums": ["20 members"]}, True), ({}, False)],
+)
+def test_only_a_motion_with_lists_of_rules_gets_the_rule_casting_vote(
+    given: dict[str, Any], is_needed: bool
+) -> None:
+    assert ("casting_vote" in new_rules("motion", {"tie": "officers", **given})) == is_needed
 
 
 RANKED = contest("irv", max_ranks=3)

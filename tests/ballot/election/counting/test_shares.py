@@ -116,3 +116,7 @@ def test_what_would_name_the_owner_of_a_share_is_refused() -> None:
     assert "an unusual share would identify its owner" in str(definition_problem(by_share))
     ties = definition("plurality", roll="shares", rules=Rules(tie="officers"))
     assert "ties must be decided by drawing lots" in str(definition_problem(ties))
+
+
+def test_the_salt_stays_as_communities_have_signed_it() -> None:
+    assert count_inputs(House().state).shares.salt.hex()[:16] == "c3ee827ef81b63be"
