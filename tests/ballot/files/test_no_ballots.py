@@ -102,7 +102,9 @@ def test_json_in_utf_16(load):
 
 
 @pytest.mark.parametrize(
-    "text", [b"[Ann],[Ben]\n1,2\n", b'{"title": "Chess"}\n3: a>b\n', b"[1]\n[2]\n[1]\n", b""]
+    "text",
+    [b"[Ann],[Ben]\n1,2\n", b'{"title": "Chess"}\n3: a>b\n', b"[1]\n[2]\n[1]\n", b""],
+    ids=["names", "title", "numbers", "empty"],
 )
 def test_brackets_prove_nothing(text):
     assert not is_json(text)

@@ -47,6 +47,7 @@ def lines(file, data, notes=None):
         TEXT.rstrip().encode(),
         gzip.compress(TEXT.encode(), mtime=0),
     ],
+    ids=ascii,
 )
 def test_encodings_and_line_ends(tmp_path, monkeypatch, data, block_bytes):
     monkeypatch.setattr(reading, "BLOCK_BYTES", block_bytes)
@@ -82,6 +83,7 @@ def test_a_note_says_that_the_encoding_is_a_guess(tmp_path):
         ),
         (b"\xff\xfeA", ": is not valid UTF-16 text"),
     ],
+    ids=ascii,
 )
 def test_what_is_no_text(tmp_path, data, says):
     with pytest.raises(FileError) as caught:
