@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import otp
 from benchmarks.report import Results, Row, at_most_times, percentile, run
-from otp.core import marker
+from otp.core.node_files import run_marker
 from tests.support.ports import ports_in_a_row
 
 PROGRAMS, PROGRAMS_QUICK = 1_000, 100
@@ -79,7 +79,7 @@ def measure(quick: bool) -> Results:
         return total
 
     with otp.start(tree, web=f"127.0.0.1:{ports_in_a_row(1)}") as node:
-        found = marker.read(node.run_dir)
+        found = run_marker.read(node.run_dir)
         assert found is not None, "the node has made its directory"
         wait_for(found.dashboard)
         with ThreadPoolExecutor(BROWSERS) as pool:

@@ -56,9 +56,9 @@ from otp.bench import results
 from otp.client.control_connection import ControlConnection
 from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
 from otp.client.start import StartedNode, launch
-from otp.core import tcp
 from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import Address, wire_address
+from otp.core.network import tcp
 from otp.core.reports import Report
 from otp.core.states import pids_of
 from otp.core.system.disks import TEST_FOLDER_VARIABLE, is_on_disk

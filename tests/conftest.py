@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from otp.client.run_dir import RUNS_DIR
-from otp.core import short_path
+from otp.core.protocol import short_path
 from otp.core.system.disks import is_on_disk
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate

@@ -189,7 +189,7 @@ def wrapped(text: str, stream: TextIO) -> str:
     """Wraps our own sentences if the stream is a terminal."""
     if not (hasattr(stream, "isatty") and stream.isatty()):
         return text
-    from otp.core.terminal import wrap_text
+    from otp.core.system.terminal import wrap_text
 
     return wrap_text(text, stream)
 

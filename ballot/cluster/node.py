@@ -41,7 +41,7 @@ from ballot.requests import COORDINATION
 from ballot.timeouts import scaled
 from otp.copies.copy_requests import ClusterNodes
 from otp.copies.records import CoordinationError, Records
-from otp.core import tcp
+from otp.core.network import tcp
 from otp.core.system.disks import is_on_disk
 from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file

@@ -7,7 +7,7 @@ from typing import Final
 
 from ballot.installation import CallAddress
 from ballot.timeouts import scaled
-from otp.core.tls_clients import client_context
+from otp.core.network.client_tls import client_context
 
 ANSWER_SECONDS_MAX: Final = scaled(5.0)
 ANSWER_BYTES_MAX: Final = 4 << 20

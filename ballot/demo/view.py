@@ -81,7 +81,7 @@ class DemoView:
     def _print(self, text: str = "") -> None:
         plain = Text.from_markup(text)
         if self._console.file.isatty() and plain.cell_len > self._console.width:
-            from otp.core.terminal import wrap_text  # rich would split paths and commands
+            from otp.core.system.terminal import wrap_text  # rich would split paths and commands
 
             text = escape(wrap_text(plain.plain, sys.stdout))
         self._console.print(text, soft_wrap=True)

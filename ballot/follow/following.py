@@ -155,7 +155,7 @@ def say(text: str) -> None:
     """Tells people what happens. Standard output belongs to the commands."""
     text = printable(text)
     if sys.stderr.isatty():
-        from otp.core.terminal import wrap_text
+        from otp.core.system.terminal import wrap_text
 
         text = wrap_text(text, sys.stderr)
     print(text, file=sys.stderr, flush=True)

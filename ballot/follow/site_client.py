@@ -19,7 +19,7 @@ from ballot.web.base.api_types import (
     ElectionResult,
     HistoryChange,
 )
-from otp.core.tls_clients import http_connection, https_connection
+from otp.core.network.client_tls import http_connection, https_connection
 
 ANSWER_SECONDS_MAX = 45.0
 """Streams have a heartbeat every 15 s, and a count can take 20 s."""

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from ballot.cluster.node import NodeFile, node_tree
 from ballot.cluster.topology import parse_node
 from ballot.server.start import site_tree
-from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
-from otp.client.volumes import used_paths
+from otp.client.service.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
+from otp.client.service.volumes import used_paths
 
 
 @contextmanager

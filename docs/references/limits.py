@@ -131,7 +131,8 @@ OTP: Final[Mapping[str, str]] = {
     "otp messages": """
         a message within a node | {otp.core.messages:MESSAGE_BYTES_MAX bytes}, unless you set
             `message_max`
-        a message to another node | {otp.core.transport:FRAME_BYTES_MAX bytes}, including its header
+        a message to another node
+            | {otp.core.network.transport:FRAME_BYTES_MAX bytes}, including its header
         messages that the mailroom queues for one receiver
             | {otp.mailroom.endpoint:QUEUE_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of large messages (from
@@ -157,7 +158,7 @@ OTP: Final[Mapping[str, str]] = {
         lanes of direct handles to one actor | {otp.worker.lanes:DIRECT_LANES_MAX}; further callers
             use the mailroom
         the `args` of a child, with the variables of its script
-            | {otp.core.transport:FRAME_BYTES_MAX bytes}
+            | {otp.core.network.transport:FRAME_BYTES_MAX bytes}
         postponed messages of a state machine | {otp.worker.state_machine:POSTPONED_MAX}
         handlers of an event manager | {otp.worker.event_manager:HANDLERS_MAX}
         a key of `per_key`, together with its path | {otp.worker.handles:VIA_BYTES_MAX} bytes
@@ -192,7 +193,7 @@ OTP: Final[Mapping[str, str]] = {
     "otp deploys": """
         deploys that can be rolled back | {otp.releases.table:HISTORY_MAX}
         the state that a worker [hands over](updates.md#hand-over-state) |
-            {otp.core.frames:STATE_BYTES_MAX bytes}
+            {otp.core.protocol.frames:STATE_BYTES_MAX bytes}
         Python files in a release | {otp.releases.scan:SOURCES_MAX}, with a total of
             {otp.releases.scan:SOURCE_BYTES_MAX bytes}
         files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
@@ -202,7 +203,7 @@ OTP: Final[Mapping[str, str]] = {
         the time to import a release
             | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX seconds}, plus each worker's
             finite `start_timeout` or `ready` timeout that is longer, up to
-            {otp.core.import_limit:EXTENSION_SECONDS_MAX seconds}; an import that is
+            {otp.core.imports.import_limit:EXTENSION_SECONDS_MAX seconds}; an import that is
             killed is retried up to {otp.supervisor.releases.fork_servers:KILLS_MAX} times
         the time for a fork server to supply a process
             | {otp.zygote.adoption:ORDER_SECONDS_MAX seconds}
@@ -240,12 +241,12 @@ OTP: Final[Mapping[str, str]] = {
         their wait for the server
             | {otp.spec.relays:WAIT_SECONDS seconds}; `--timeout` overrides it
         the start of a tree by `otp.start` or `otp run -d`
-            | {otp.client.start_limit:START_SECONDS_MAX seconds}, plus each `start_timeout` or
-            `ready` timeout that is longer; `--timeout` overrides it
+            | {otp.client.starting.start_limit:START_SECONDS_MAX seconds}, plus each
+            `start_timeout` or `ready` timeout that is longer; `--timeout` overrides it
         one run of `on_give_up` | {otp.node.monitoring.alarm:SECONDS_MAX seconds}
         one run of the command of `alerts`
-            | `every`, but between {otp.core.alerts:COMMAND_SECONDS_MIN seconds} and
-            {otp.core.alerts:COMMAND_SECONDS_MAX seconds}
+            | `every`, but between {otp.core.protocol.alert_tasks:COMMAND_SECONDS_MIN seconds} and
+            {otp.core.protocol.alert_tasks:COMMAND_SECONDS_MAX seconds}
         problems listed in one alert | {otp.alerts.policy:LINES_MAX}
         a line of output | {otp.telemetry.logger:LINE_BYTES_MAX bytes}, or
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are

@@ -18,7 +18,7 @@ from typing import Any
 from otp.actor.actor import Actor
 from otp.actor.async_scheduler import AsyncScheduler
 from otp.actor.blocking_loop import ActorLoop
-from otp.core.frames import Envelope
+from otp.core.protocol.frames import Envelope
 from otp.worker.mailbox import POLL_MS_MAX
 from otp.worker.process import ShutdownRequested
 

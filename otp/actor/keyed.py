@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 from otp.actor.scheduler import Scheduler
-from otp.core.frames import CALL, IDLE, PROBE, Envelope
+from otp.core.protocol.frames import CALL, IDLE, PROBE, Envelope
 from otp.worker.process import Process
 
 Handler = Callable[[Envelope], None]

@@ -15,7 +15,7 @@ from contextlib import suppress
 from math import inf
 
 from otp.core.errors import OtpError
-from otp.core.frames import MSGPACK, REPLY
+from otp.core.protocol.frames import MSGPACK, REPLY
 from otp.worker.process import NodeGone, Process
 from otp.worker.streams import SEPARATE, Encoded, dump_batch
 

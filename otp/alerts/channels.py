@@ -19,10 +19,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPResponse
 from typing import Final, NoReturn
 
-from otp.core.importer import without_python_path
+from otp.core.imports.importer import without_python_path
+from otp.core.network.client_tls import http_connection, https_connection
 from otp.core.system.linux import children, create_memory_file, kill_all_below, reaped
 from otp.core.text import is_web_url, one_line, without_urls
-from otp.core.tls_clients import http_connection, https_connection
 from otp.core.tree import AlertConfig
 
 PING_SECONDS_MAX: Final = 10.0

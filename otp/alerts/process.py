@@ -1,7 +1,7 @@
 """The main loop of the alert process. Only a node starts it: `python -m otp.alerts.process`.
 
-Its stdin is a socket to the node, with the messages of `otp.core.alerts`. If that closes, the node
-was killed: a node that exits in good order kills this process first.
+Its stdin is a socket to the node, with the messages of `otp.core.protocol.alert_tasks`. If that
+closes, the node was killed: a node that exits in good order kills this process first.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from otp.alerts.policy import DOWN, NO_ANSWER, Policy
 from otp.client.control import view
 from otp.client.control.status import Status, status
 from otp.client.control_connection import ControlConnection
-from otp.core import marker
-from otp.core.alerts import (
+from otp.core.node_files import run_marker
+from otp.core.paths import is_in_any
+from otp.core.phrases import GAVE_UP
+from otp.core.protocol.alert_tasks import (
     FAILED_ALERT,
     FAILED_PING,
     MESSAGE_BYTES_MAX,
     AlertTask,
     command_seconds,
 )
-from otp.core.frames import NodeConfig
-from otp.core.paths import is_in_any
-from otp.core.phrases import GAVE_UP
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import AlertResult, AlertRound
 from otp.core.states import recycle_advice
 from otp.core.system.descriptors import is_readable, wait_for
@@ -182,7 +182,7 @@ def _send(node: socket.socket, result: AlertRound) -> None:
 
 def _exit_reason(run_dir: str) -> str:
     """A node that crashes records the exception before its socket to this process closes."""
-    found = marker.read(run_dir)
+    found = run_marker.read(run_dir)
     if found is not None and found.exit_reason:
         return found.exit_reason
     return "it was killed, or has crashed"

@@ -22,7 +22,7 @@ from otp.client.client import Channel
 from otp.client.control.node_code import searching
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import RUNS_DIR
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.core.system import linux, notify
 from otp.core.system.descriptors import is_readable
 from otp.core.system.typed_paths import absolute
@@ -93,7 +93,7 @@ class PrivateNode:
     def stop(self, seconds: float, may_wait: Callable[[], bool]) -> None:
         """Shuts the tree down, and kills what is left after `seconds`, or without `may_wait`."""
         if (process := self._process) is None:
-            marker.remove(self._config.run_dir)
+            run_marker.remove(self._config.run_dir)
             return
         known = {}
         try:
@@ -108,7 +108,7 @@ class PrivateNode:
             self.left_behind = kill_survivors(self._folder, known)
             process.kill()
             process.wait()
-            marker.remove(self._config.run_dir)
+            run_marker.remove(self._config.run_dir)
 
     def output(self, path: str) -> list[str]:
         """Returns the last lines of a child, without repetitions. Call `stop` first."""

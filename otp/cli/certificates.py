@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from otp.core.errors import OtpError
+from otp.core.network.node_tls import uri_of
 from otp.core.system.files import make_folder, replacing
-from otp.core.tls import uri_of
 
 AUTHORITY = "ca"
 """The files of the authority are ca.pem and ca.key, so no node can have this name."""

@@ -127,7 +127,7 @@ def prose(*lines: str, stream: TextIO | None = None, hanging: int = 2) -> list[s
     stream = stream or sys.stdout
     if not is_terminal(stream):
         return [*lines]
-    from otp.core.terminal import columns_of, wrap
+    from otp.core.system.terminal import columns_of, wrap
 
     return [part for line in lines for part in wrap(line, columns_of(stream), hanging)]
 

@@ -141,7 +141,7 @@ def _paths(before: Sequence[str]) -> list[str]:
 def _paths_in_file() -> list[str]:
     """Paths below the root in the file of this project. A TAB imports none of its modules."""
     from otp.cli.run import AnyVariable
-    from otp.client import project
+    from otp.client.projects import project
     from otp.spec.loader import load
     from otp.spec.tree import paths
 

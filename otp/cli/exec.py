@@ -22,12 +22,12 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.cli.run import enter_project, name_of, tree_of
-from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import declared_entries
+from otp.client.projects import project
 from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
-from otp.core.importer import restore_python_path
+from otp.core.imports.importer import restore_python_path
 from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.system import executables, notify
 from otp.core.system.linux import set_parent_death_signal

@@ -32,7 +32,7 @@ from otp.client.control.updates import for_node
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import state_name
-from otp.core.terminal import columns_of, width_of
+from otp.core.system.terminal import columns_of, width_of
 from otp.core.text import one_line
 
 QUOTED_MAX = 13

@@ -29,14 +29,15 @@ from otp.cli.command import (
     run_dir,
     shares_pipe,
 )
-from otp.client import project
 from otp.client.client import Channel
 from otp.client.control.history import PathFilter
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line, plain
+from otp.client.projects import project
 from otp.client.run_dir import choose, exit_text, socket_in
-from otp.core import marker, phrases
+from otp.core import phrases
 from otp.core.errors import OtpError, Undecodable
+from otp.core.node_files import run_marker
 from otp.core.reports import AnyReport, ChildExited, ChildStartFailed, GaveUp, NodeFault, Report
 from otp.core.requests import (
     GetUnfinishedLines,
@@ -117,7 +118,7 @@ def _since(text: str) -> float | None:
 def _events(arguments: argparse.Namespace) -> None:
     path, wanted = arguments.path, arguments.count
     folder = run_dir(arguments, exited=True)
-    found = marker.read(folder)
+    found = run_marker.read(folder)
     if found is not None and found.exit_text:
         last: list[Report] = [_decode_report(body) for body in found.reports]
         _print_reports(arguments, found.name, last, _report_filter(path, last, []))
@@ -208,7 +209,7 @@ def _logs(arguments: argparse.Namespace) -> None:
             if arguments.follow:  # scripts repeat `otp logs -f` until the node is up
                 raise OtpError(f"{problem}; to read the logs it has left, omit -f") from None
     if node:
-        found = marker.read(node)
+        found = run_marker.read(node)
         if found is None or not found.log_dir:
             raise OtpError(
                 "this node does not keep log files; start it with `otp run`, or call `otp.start` "
@@ -252,7 +253,7 @@ def _require_own_project(arguments: argparse.Namespace) -> None:
     """Raises OtpError if the only node would stand in for a project that has logs of its own."""
     if not is_guessed(arguments) or project.own_node():
         return
-    only = marker.read(choose(None).run_dir)
+    only = run_marker.read(choose(None).run_dir)
     if only and only.file:
         from otp.client import stopped_logs  # only here, since YAML is slow to import
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from otp.client.lasting_logs import default_folder, writes_files
+from otp.client.projects.production_logs import default_folder, writes_files
 from otp.core.tree import Backoff
 from otp.spec.production import backoff_text
 from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, supervisors

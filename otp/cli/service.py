@@ -29,10 +29,10 @@ from otp.cli.command import (
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
 from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
 from otp.client.control.variables import Variables
-from otp.client.lasting_logs import needs_default_folder
-from otp.client.other_user import access_problem, call_as, find_account, login_variables
-from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
-from otp.client.volumes import used_paths
+from otp.client.projects.production_logs import needs_default_folder
+from otp.client.service.other_user import access_problem, call_as, find_account, login_variables
+from otp.client.service.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
+from otp.client.service.volumes import used_paths
 from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value

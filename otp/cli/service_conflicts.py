@@ -12,12 +12,13 @@ from itertools import pairwise
 from pathlib import Path
 
 from otp.cli.run import AnyVariable, node_name
-from otp.client import project, systemd_unit
-from otp.client.other_user import call_as, find_account
+from otp.client.projects import project
 from otp.client.run_dir import CONNECT_SECONDS_MAX, is_running, running, socket_in
-from otp.client.systemd_unit import Unit
-from otp.core import marker
+from otp.client.service import systemd_unit
+from otp.client.service.other_user import call_as, find_account
+from otp.client.service.systemd_unit import Unit
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
 from otp.spec.tree import NodeOptions
@@ -73,7 +74,7 @@ def nodes_to_stop(unit: Unit, account: pwd.struct_passwd, *, file: str, run_dir:
             folders.append(run_dir)
         found = []
         for folder in folders:
-            mark = marker.read(folder)
+            mark = run_marker.read(folder)
             if mark is None or _runs_in(unit, folder):
                 continue
             if folder == run_dir or mark.name == unit.node_name or project.is_same(mark.file, file):

@@ -21,7 +21,7 @@ from otp.client.control.updates import describe
 from otp.core.paths import is_below
 from otp.core.requests import ProcessInfo
 from otp.core.states import is_down, recycle_advice, state_name
-from otp.core.terminal import columns_of
+from otp.core.system.terminal import columns_of
 from otp.core.text import one_line
 from otp.telemetry.health import Facts, NodeWarning, noun_for, parts_of
 

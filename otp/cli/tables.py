@@ -16,7 +16,7 @@ from otp.cli.command import paint, prose, tree_lines
 from otp.client.control import view
 from otp.core.requests import ProcessInfo
 from otp.core.states import state_of
-from otp.core.terminal import columns_of, shorten, width_of, wrap
+from otp.core.system.terminal import columns_of, shorten, width_of, wrap
 from otp.core.text import short_size
 
 if TYPE_CHECKING:

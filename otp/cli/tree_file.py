@@ -8,9 +8,9 @@ from contextlib import suppress
 
 from otp.cli.command import is_guessed, run_dir
 from otp.cli.run import AnyVariable, enter_project, node_name, tree_of
-from otp.client import literal_tree, project
 from otp.client.control.reload import check_project
 from otp.client.control_connection import ControlConnection
+from otp.client.projects import project, tree_identity
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
@@ -50,7 +50,7 @@ def _renamed(file: str, name: str) -> str | None:
         return None
     # With several trees, or a variable in the name, one file describes several nodes. The one
     # that is running need not be the one that is meant.
-    if [tree.name for tree in literal_tree.read(file)] != [name]:
+    if [tree.name for tree in tree_identity.read(file)] != [name]:
         return None
     with suppress(OtpError):  # several nodes run this file, so its name decides
         if own := project.node_of(file):

@@ -23,12 +23,13 @@ from otp.client import start
 from otp.client.control.run_options import RunOptions
 from otp.client.control.tree_file import differs
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import changed_options
-from otp.client.origin import Origin, changed_variables
+from otp.client.projects.origin import Origin, changed_variables
 from otp.client.run_dir import NODE_DIR
-from otp.client.upgradable import Launch, moves_run_dir, needing_restart
-from otp.core import importer, marker
+from otp.client.starting.fixed_options import changed_options
+from otp.client.starting.upgradable import Launch, moves_run_dir, needing_restart
 from otp.core.errors import OtpError, Problem, SpecError
+from otp.core.imports import importer
+from otp.core.node_files import run_marker
 from otp.core.requests import Declared, GetDeclared
 from otp.core.tree import LogConfig
 from otp.node.logger import make_log_folder
@@ -59,7 +60,7 @@ def prepare(run_dir: str) -> Prepared:
         declared: Declared = control.ask(GetDeclared(as_started=True))
     origin = Origin.of(declared.fixed)
     launch = Launch.of(declared.fixed)
-    mark = marker.read(run_dir)
+    mark = run_marker.read(run_dir)
     if origin is None or launch is None or mark is None:
         raise OtpError(f"{run_dir} is no longer the run directory of this node")
 

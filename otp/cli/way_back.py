@@ -7,10 +7,10 @@ import os
 from contextlib import suppress
 
 from otp.cli.command import OK, UsageError, add_notes, print_answer
-from otp.client import literal_tree, project
 from otp.client.control_connection import ControlConnection
+from otp.client.projects import project, tree_identity
 from otp.core.errors import OtpError
-from otp.core.release import CodeError
+from otp.core.protocol.release import CodeError
 from otp.core.system.typed_paths import absolute
 
 
@@ -23,7 +23,7 @@ def find_link(file: str = "", name: str | None = None) -> str:
 
     advice = "specify the link, as in `otp rollback --offline /srv/shop/current`"
     folder = os.path.dirname(absolute(file)) if file else absolute()
-    trees = literal_tree.read(file or project.find())
+    trees = tree_identity.read(file or project.find())
     if name:
         trees = [tree for tree in trees if tree.name == name]
         if not trees:

@@ -7,9 +7,9 @@ from typing import Any, Protocol
 
 from otp.core import codec
 from otp.core.errors import CallTimeout, Disconnected
-from otp.core.frames import CALL, CAST, ERROR, REPLY, SINGLETONS
 from otp.core.messages import Address, wire_address
-from otp.core.singleton_addresses import SingletonAddresses, decode_addresses
+from otp.core.protocol.frames import CALL, CAST, ERROR, REPLY, SINGLETONS
+from otp.core.protocol.singleton_addresses import SingletonAddresses, decode_addresses
 from otp.worker.mailbox import PendingCall, disconnected
 
 

@@ -16,7 +16,8 @@ from otp.client.run_dir import socket_in
 from otp.core import codec
 from otp.core.codec import decode_envelope, in_one_piece
 from otp.core.errors import Disconnected, OtpError
-from otp.core.frames import CALL, ERROR, INFO, REPLY, Envelope
+from otp.core.network.transport import peer_pid
+from otp.core.protocol.frames import CALL, ERROR, INFO, REPLY, Envelope
 from otp.core.reports import AnyReport
 from otp.core.requests import (
     KillProcess,
@@ -25,7 +26,6 @@ from otp.core.requests import (
     SupervisorQuery,
     SupervisorRequest,
 )
-from otp.core.transport import peer_pid
 
 CONTROL_SECONDS_MAX = 30.0
 """How long a node may be silent, unless a request has its own timeout."""

@@ -12,11 +12,11 @@ from typing import Any, Protocol
 
 from otp.core import codec
 from otp.core.codec import decode_envelope, decode_frame, encode
-from otp.core.direct import Lease
-from otp.core.frames import CALL, DIRECT, REPLY, Envelope
 from otp.core.messages import Message
-from otp.core.short_path import SHORT_BYTES_MAX
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.direct_calls import Lease
+from otp.core.protocol.frames import CALL, DIRECT, REPLY, Envelope
+from otp.core.protocol.short_path import SHORT_BYTES_MAX
 from otp.worker.direct import DirectLane, NotBegun, greeting, notice
 
 

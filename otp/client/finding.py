@@ -9,10 +9,10 @@ from contextlib import suppress
 
 import msgspec
 
-from otp.client import project
+from otp.client.projects import project
 from otp.client.run_dir import NODE_DIR, choose, exit_text, is_running, run_dirs, running
-from otp.core import marker
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.spec.tree import NodeOptions
 
 
@@ -40,7 +40,7 @@ def run_dir_of_process(pid: int) -> str:
     for descriptor in glob.glob(f"/proc/{pid}/fd/*"):
         with suppress(OSError):
             folder = os.readlink(descriptor)
-            if os.path.isdir(descriptor) and marker.read(folder) and is_running(folder):
+            if os.path.isdir(descriptor) and run_marker.read(folder) and is_running(folder):
                 return folder
     raise OtpError(f"process {pid} is not a running node of this user; use --name or --run-dir")
 
@@ -51,7 +51,7 @@ def own_run_dir(name: str | None) -> str:
     A name is not enough: unnamed nodes share one, and nodes with `run_dir` are not listed.
     """
     folder = os.environ.get(NODE_DIR, "")
-    mark = marker.read(folder) if folder else None
+    mark = run_marker.read(folder) if folder else None
     if mark is None or mark.exited_at or name not in (None, mark.name):
         return ""
     return folder
@@ -77,7 +77,7 @@ class Successor(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, run_dir: str, *, by_name: bool) -> Successor:
         """Describes a running node. `by_name`: the caller has asked for its name."""
-        mark = marker.read(run_dir)
+        mark = run_marker.read(run_dir)
         if mark is None or all(path != run_dir for path, _, _ in run_dirs()):
             return cls()
         if by_name or not (mark.is_project or mark.name == NodeOptions().name):
@@ -94,5 +94,5 @@ class Successor(msgspec.Struct, frozen=True):
         return found[0] if len(found) == 1 else last
 
     def _has_file(self, run_dir: str) -> bool:
-        mark = marker.read(run_dir)
+        mark = run_marker.read(run_dir)
         return not self.file or (mark is not None and project.is_same(mark.file, self.file))

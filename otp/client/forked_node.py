@@ -24,8 +24,9 @@ import otp.mailroom.mailroom  # noqa: F401
 from otp.client import start
 from otp.client.client import Channel
 from otp.client.run_dir import NODE_DIR
-from otp.core import importer, marker
-from otp.core.frames import NodeConfig
+from otp.core.imports import importer
+from otp.core.node_files import run_marker
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system import stacks
 from otp.core.system.descriptors import is_readable
 from otp.core.system.frozen import python_command
@@ -155,7 +156,7 @@ class ForkedNode:
 
     def _reap(self) -> None:
         if self._process is None:
-            marker.remove(self.run_dir)
+            run_marker.remove(self.run_dir)
         else:
             start.wait_for_exit(self._process, self.run_dir)
 

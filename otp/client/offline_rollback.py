@@ -13,11 +13,11 @@ from pathlib import Path
 
 import msgspec
 
-from otp.client import project
 from otp.client.control_connection import ControlConnection
-from otp.client.other_user import call_as
+from otp.client.projects import project
 from otp.client.run_dir import CONNECT_SECONDS_MAX, running
-from otp.client.state_places import Place, places
+from otp.client.service.other_user import call_as
+from otp.client.service.state_folders import Place, places
 from otp.core.errors import OtpError
 from otp.core.requests import GetReleases
 from otp.core.system.safe_paths import ROOT

@@ -1,8 +1,8 @@
 """Run directories: the sockets of each running node, and the logs of nodes that exited.
 
 A run directory in `runs_home()` is named NAME.PID.RANDOM. The directory of a killed node is removed
-if its socket accepts no connections, unless the node is starting. `otp.core.marker` removes only
-what the node created.
+if its socket accepts no connections, unless the node is starting. `otp.core.node_files.run_marker`
+removes only what the node created.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from otp.client.lost_nodes import require_none_lost
-from otp.core import marker
 from otp.core.errors import OtpError, StartError
-from otp.core.marker import Marker
+from otp.core.node_files import run_marker
+from otp.core.node_files.run_marker import Marker
 from otp.core.system.linux import identity, identity_scope
 from otp.core.system.requirements import platform_problem
 from otp.core.system.safe_paths import make_folders
@@ -74,7 +74,7 @@ def runs_home() -> str:
 
 def _problem_with(home: str) -> str:
     try:
-        return marker.problem_with(home, forbidden=0o077)
+        return run_marker.problem_with(home, forbidden=0o077)
     except OSError as error:
         return error.strerror or str(error)
 
@@ -127,32 +127,32 @@ def make_run_dir(
     path = os.path.abspath(options.run_dir or os.path.join(runs_home(), name))
     for node in exited():
         if node.name == options.name:
-            marker.record_replaced(node.run_dir)
+            run_marker.record_replaced(node.run_dir)
     if options.run_dir is None:
         for node in exited()[EXITED_MAX:]:
-            marker.remove(node.run_dir)
+            run_marker.remove(node.run_dir)
     if len(socket_in(path, "mailroom.sock").encode()) > UNIX_PATH_BYTES_MAX:
         raise StartError(who=path, reason=f"too long for sockets ({UNIX_PATH_BYTES_MAX} bytes)")
     try:
         make_folders(path, 0o700)
-        if problem := marker.problem_with(path, forbidden=0o022):
+        if problem := run_marker.problem_with(path, forbidden=0o022):
             raise StartError(who=path, reason=problem)
-        previous = marker.read(path)
-        if previous is None and set(os.listdir(path)) - {marker.TEMPORARY}:
+        previous = run_marker.read(path)
+        if previous is None and set(os.listdir(path)) - {run_marker.TEMPORARY}:
             reason = "the run directory contains other files; choose a new or an empty one"
             raise StartError(who=path, reason=reason)
         if is_running(path):
             reason = "a node is already running there; stop it, or use another run_dir"
             raise StartError(who=path, reason=reason)
-        marker.remove_sockets(path)
-        marker.remove_code(path)
+        run_marker.remove_sockets(path)
+        run_marker.remove_code(path)
         mark = _new_marker(options, path, previous)
         mark = msgspec.structs.replace(mark, dashboard=dashboard, file=file, is_project=is_project)
-        marker.write(path, mark, durable=options.run_dir is not None)
+        run_marker.write(path, mark, durable=options.run_dir is not None)
     except OSError as error:
         raise StartError(who=path, reason=error.strerror) from error
     if unique_name and (other := _earlier_with_name(options.name, path)):
-        marker.remove(path)
+        run_marker.remove(path)
         raise _name_in_use(options.name, other)
     return path
 
@@ -164,7 +164,7 @@ def _earlier_with_name(name: str, run_dir: str) -> str:
     """
 
     def age(path: str) -> tuple[int, str]:
-        return os.stat(os.path.join(path, marker.MARKER)).st_mtime_ns, path
+        return os.stat(os.path.join(path, run_marker.MARKER)).st_mtime_ns, path
 
     for path, other, pid in run_dirs():
         with contextlib.suppress(FileNotFoundError):  # it is being removed
@@ -176,7 +176,7 @@ def _earlier_with_name(name: str, run_dir: str) -> str:
 
 
 def _name_in_use(name: str, run_dir: str) -> OtpError:
-    mark = marker.read(run_dir)  # its file shows whether it is another copy, such as production
+    mark = run_marker.read(run_dir)  # its file shows whether it is another copy, such as production
     where = f"{run_dir}, from {mark.file}" if mark and mark.file else run_dir
     return OtpError(
         f"a node named {name!r} is already running ({where}): stop it, or use another --name"
@@ -185,7 +185,7 @@ def _name_in_use(name: str, run_dir: str) -> OtpError:
 
 def _new_marker(options: NodeOptions, run_dir: str, previous: Marker | None) -> Marker:
     folder = log_folder(options.logs, run_dir)
-    default = os.path.join(run_dir, marker.LOGS)
+    default = os.path.join(run_dir, run_marker.LOGS)
     own = folder == default
     if os.path.lexists(default):
         own = previous is not None and previous.own_logs
@@ -198,7 +198,7 @@ def log_folder(options: LogOptions | None, run_dir: str) -> str:
     """Returns the folder of a node's log files, or an empty text if it writes none."""
     if options is None or options.output == "inherit" or not options.files:
         return ""
-    return os.path.abspath(options.dir or os.path.join(run_dir, marker.LOGS))
+    return os.path.abspath(options.dir or os.path.join(run_dir, run_marker.LOGS))
 
 
 CONNECT_SECONDS_MAX = 2.0
@@ -224,13 +224,13 @@ def running() -> list[FoundNode]:
         if is_running(path):
             found.append(FoundNode(name, path))
         elif not starting and not exit_text(path):
-            killed = marker.read(path)
+            killed = run_marker.read(path)
             written_at = last_write(killed.log_dir) if killed and killed.log_dir else 0.0
             if written_at:
-                marker.record_exit(path, KILLED, (), written_at)
+                run_marker.record_exit(path, KILLED, (), written_at)
                 continue
-            marker.remove(path)
-            marker.remove_unmarked(path)
+            run_marker.remove(path)
+            run_marker.remove_unmarked(path)
     return sorted(found)
 
 
@@ -240,7 +240,7 @@ START_SECONDS_MAX = 1.0
 
 def _is_starting(run_dir: str, pid: str) -> bool:
     """Returns whether the process that created this directory may still start its node there."""
-    created = marker.read(run_dir)
+    created = run_marker.read(run_dir)
     if created is None:
         return pid.isdigit() and os.path.exists(f"/proc/{pid}")
     if not pid.isdigit() or identity(int(pid)) != created.creator or not created.creator:
@@ -254,11 +254,11 @@ UNSEEN_SECONDS_MAX = 120.0
 
 def _may_start_unseen(run_dir: str) -> bool:
     """Returns whether a process that we cannot look up has created this directory just now."""
-    created = marker.read(run_dir)
+    created = run_marker.read(run_dir)
     if created is None or created.scope in ("", identity_scope()):
         return False
     try:
-        age = time.time() - os.stat(os.path.join(run_dir, marker.MARKER)).st_mtime
+        age = time.time() - os.stat(os.path.join(run_dir, run_marker.MARKER)).st_mtime
     except FileNotFoundError:
         return False
     return age < UNSEEN_SECONDS_MAX and _is_not_listening_yet(run_dir)
@@ -290,14 +290,14 @@ EXITED_MAX = 5
 
 def exited() -> list[FoundNode]:
     """Returns the nodes that exited by themselves or were killed, the last one first."""
-    found = [(marker.read(path), FoundNode(name, path)) for path, name, _ in run_dirs()]
+    found = [(run_marker.read(path), FoundNode(name, path)) for path, name, _ in run_dirs()]
     times = [(mark.exited_at, node) for mark, node in found if mark and mark.exited_at]
     return [node for _, node in sorted(times, reverse=True)]
 
 
 def exit_text(run_dir: str) -> str:
     """Returns when and why the node exited by itself. Otherwise, an empty text."""
-    found = marker.read(run_dir)
+    found = run_marker.read(run_dir)
     return found.exit_text if found is not None else ""
 
 
@@ -356,14 +356,14 @@ def is_running(run_dir: str) -> bool:
 
 def is_in_use(run_dir: str, creator: int) -> bool:
     """Returns whether a node is running there, or the process `creator` is starting one."""
-    mark = marker.read(run_dir)
+    mark = run_marker.read(run_dir)
     if mark is None or mark.exited_at:
         return False
     return _is_starting(run_dir, str(creator)) or is_running(run_dir)
 
 
 def _is_replaced(node: FoundNode) -> bool:
-    found = marker.read(node.run_dir)
+    found = run_marker.read(node.run_dir)
     return found is not None and found.replaced
 
 

@@ -8,16 +8,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from otp.client import lasting_logs, literal_tree, project
 from otp.client.control.own_releases import USUAL_LINK
-from otp.client.lasting_logs import Owner
 from otp.client.lost_nodes import require_none_lost
 from otp.client.offline_rollback import links_near
+from otp.client.projects import production_logs, project, tree_identity
+from otp.client.projects.production_logs import Owner
 from otp.client.run_dir import last_write, running, runs_homes
-from otp.client.state_places import places, unit_folders
-from otp.client.systemd_unit import installed_units
-from otp.core import marker
+from otp.client.service.state_folders import places, unit_folders
+from otp.client.service.systemd_unit import installed_units
 from otp.core.errors import OtpError, SpecError
+from otp.core.node_files import run_marker
 from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
 from otp.spec.tree import NodeOptions
@@ -38,11 +38,11 @@ def find(name: str | None, problem: OtpError) -> list[Kept]:
     """
     require_none_lost(runs_homes(), name)
     file = _project_file()
-    marks = [mark for node in running() if (mark := marker.read(node.run_dir))]
+    marks = [mark for node in running() if (mark := run_marker.read(node.run_dir))]
     if any(mark.name == name if name else project.is_same(mark.file, file) for mark in marks):
         raise problem  # several nodes fit, so the user must choose
 
-    trees = literal_tree.read(file)
+    trees = tree_identity.read(file)
     defaults, closed = _default_folders()
     own = [Kept(folder, owner.name) for folder, owner in defaults if _is_of(owner, file)]
     own += [kept for tree in trees for kept in _written_folders(file, tree)]
@@ -65,7 +65,7 @@ def find(name: str | None, problem: OtpError) -> list[Kept]:
     raise OtpError(f"{problem}; to read the log folder of a stopped node, use --dir")
 
 
-def hidden_by(other: marker.Marker) -> bool:
+def hidden_by(other: run_marker.Marker) -> bool:
     """Whether this project has a default folder, and the node `other` runs another project's file.
 
     Commands fall back to the only node, but its logs would not explain why this project is down.
@@ -91,7 +91,7 @@ def _default_folders() -> tuple[list[tuple[str, Owner]], list[str]]:
     closed = []
     for place in places():
         try:
-            found += lasting_logs.folders_in(place.folder)
+            found += production_logs.folders_in(place.folder)
         except PermissionError:
             closed.append(place.folder)
         except OSError:  # no node has kept logs there
@@ -109,10 +109,10 @@ def _is_of(owner: Owner, file: str) -> bool:
         return True
     if os.path.islink(owner.project):
         return os.path.realpath(owner.project) == here or owner.project in links_near(here)
-    return owner.project == lasting_logs.project_of(file)
+    return owner.project == production_logs.project_of(file)
 
 
-def _written_folders(file: str, tree: literal_tree.LiteralTree) -> Iterator[Kept]:
+def _written_folders(file: str, tree: tree_identity.LiteralTree) -> Iterator[Kept]:
     """Yields the tree's `logs.dir`, if it exists. Raises OtpError if it cannot be read."""
     # `../logs` depends on whether the node was started through a link.
     for spelling in (file, str(Path(file).parent.resolve() / project.FILE)):

@@ -23,11 +23,11 @@ from otp.client.green_threads import halt_inherited_thread
 from otp.client.run_dir import socket_in
 from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import NotRunning, OtpError
-from otp.core.frames import CALL, ERROR, REPLY, Envelope
+from otp.core.network.transport import ProtocolError
+from otp.core.protocol.frames import CALL, ERROR, REPLY, Envelope
 from otp.core.requests import RegisterHost
 from otp.core.system.linux import call_error
 from otp.core.system.requirements import check_can_connect
-from otp.core.transport import ProtocolError
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import PendingCall, disconnected
 from otp.worker.patches import has_loop_in_each_thread, new_poll

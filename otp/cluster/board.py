@@ -14,7 +14,7 @@ import msgspec
 
 from otp.core.cluster import NodeReport
 from otp.core.jobs import JobRecord
-from otp.core.slots import SLOTS
+from otp.core.protocol.key_slots import SLOTS
 
 FORMAT: Final = 1
 """Increase it for a change that earlier versions must not ignore. They keep unknown fields."""

@@ -16,11 +16,11 @@ import threading
 import time
 import traceback
 
+from otp.core.network.transport import receive_fds
 from otp.core.system import kill_switch
 from otp.core.system.call_timer import DeadlineTimer
 from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import die_with_parent, kill_quietly, open_pidfd
-from otp.core.transport import receive_fds
 
 SELF_TEST_SECONDS_MAX = 5.0
 """How long the kernel may take to kill the process of the self-test. It needs milliseconds."""

@@ -29,9 +29,9 @@ from otp.cluster.rule import HAND_OVER_SECONDS_MAX, LeaseLost, Refused, Rule
 from otp.cluster.store import BoardStore
 from otp.cluster.turns import RENEW
 from otp.copies.records import CoordinationError
+from otp.core.network.transport import FrameSocket
 from otp.core.system.descriptors import POLL_SECONDS_MAX, is_readable, is_writable
 from otp.core.system.linux import set_process_name
-from otp.core.transport import FrameSocket
 
 RETRY_SHARE: Final = 0.025
 """The pause after a failed request, as a share of the lease."""

@@ -6,7 +6,7 @@ import functools
 from collections.abc import Iterator
 
 from otp.cluster.placement import Local, State
-from otp.core.slots import SLOTS, slot_of
+from otp.core.protocol.key_slots import SLOTS, slot_of
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_job
 from otp.spec.replicas import expanded

@@ -26,13 +26,13 @@ from otp.cluster.risk import LeaseRisk, size_notes
 from otp.cluster.session import Listener, Session, member_of
 from otp.cluster.time_zones import zone_notes
 from otp.core.cluster import ClusterView, NodeReport
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.containment import contained_calls, critical
-from otp.core.frames import Failure, NodeConfig
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.containment import contained_calls, critical
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.protocol.frames import Failure, NodeConfig
+from otp.core.protocol.key_slots import slot_of
 from otp.core.reports import NodeFault, Report, RunSkipped
 from otp.core.requests import Condition
-from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
 from otp.jobs.history import JobHistory
 from otp.jobs.schedules import run_job

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from otp.cluster.time_zones import local_time_jobs
 from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
+from otp.core.loop.reactor import Reactor
 from otp.core.paths import is_within
-from otp.core.reactor import Reactor
 from otp.core.requests import (
     GetCallStats,
     GetCertificates,

@@ -17,13 +17,13 @@ from otp.cluster import messages
 from otp.cluster.board import Board, Claim, Member
 from otp.cluster.enforcer import now
 from otp.cluster.rule import HAND_OVER_SECONDS_MAX, KILL, STOP
-from otp.core.containment import critical
-from otp.core.frames import NodeConfig
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.containment import critical
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.descriptors import is_readable
 from otp.core.system.frozen import python_command
 from otp.core.system.kill_switch import KillSwitch
-from otp.core.transport import FrameSocket
 
 LEAVE_SECONDS_MAX: Final = 1.0
 """How long a stopping node that holds nothing waits for the store. Then its lease expires."""

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from otp.core.cluster import ClusterView, NodeReport, Verdict
-from otp.core.slots import SLOTS
+from otp.core.protocol.key_slots import SLOTS
 from otp.core.states import Style
 from otp.core.text import one_line
 from otp.telemetry.cluster_health import disagreements, lease_problem, not_running

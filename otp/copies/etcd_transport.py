@@ -14,8 +14,8 @@ from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
 from urllib3.util import create_urllib3_context
 
 from otp.copies.store_timeout import StoreTimeout
-from otp.core import tcp
-from otp.core.tls_clients import verify_like_curl
+from otp.core.network import tcp
+from otp.core.network.client_tls import verify_like_curl
 from otp.mailroom.network.peers import set_tcp_options
 
 

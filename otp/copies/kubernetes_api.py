@@ -18,7 +18,7 @@ import msgspec
 from otp.copies.documents import Json
 from otp.copies.records import MAYBE_SAVED, CoordinationError
 from otp.copies.store_timeout import StoreTimeout
-from otp.core.tcp import by_any_address
+from otp.core.network.tcp import by_any_address
 from otp.core.text import one_line
 
 ACCOUNT_VARIABLE: Final = "OTP_KUBERNETES_ACCOUNT"

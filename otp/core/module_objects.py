@@ -19,7 +19,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from otp.core import script
-from otp.core.newer import reduce_newer
+from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.script import MAIN, Program
 
 Place = tuple[str, str]

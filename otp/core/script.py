@@ -2,7 +2,7 @@
 
 A worker has one module for each program that has sent it code. This module is
 `sys.modules["__main__"]` while code of the program runs, so that pickle, type hints and decorators
-find the names of the script. `otp.core.script_variables` sends the variables. Only with
+find the names of the script. `otp.core.variables.script_variables` sends the variables. Only with
 `run_script` does a worker run the script itself: see `otp.tasks.script_run`.
 
 In the program itself, the same references lead to its own `__main__`. A host such as Streamlit
@@ -66,7 +66,7 @@ class Snapshot:
         self, *, runs: str = "", is_for_running_workers: bool = False, is_quiet: bool = False
     ) -> None:
         self.is_quiet = is_quiet
-        """True if the program wants none of the `script_notices` for these workers."""
+        """True if the program wants none of the notices for these workers."""
         self.exams: dict[str, int] = {}
         """How often each variable was examined for those notices."""
         self.runs = runs

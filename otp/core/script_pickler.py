@@ -36,19 +36,19 @@ import msgspec
 from cloudpickle import cloudpickle as by_value
 
 from otp.core import class_hooks, ctypes_classes, local_classes, pickled, script
-from otp.core.generators import GENERATORS, reduce_generator
 from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
-from otp.core.importer import is_importable
-from otp.core.lazy_imports import LAZY_IMPORT, reduce_lazy
+from otp.core.imports.importer import is_importable
 from otp.core.module_objects import (
     ImportingBuiltins,
     ImportingGlobals,
     reduce_sentinel,
 )
-from otp.core.newer import reduce_newer
 from otp.core.pickled import Reduced
+from otp.core.reducers.lazy_imports import LAZY_IMPORT, reduce_lazy
+from otp.core.reducers.older_receivers import reduce_newer
+from otp.core.reducers.random_generators import GENERATORS, reduce_generator
 from otp.core.script import MAIN, Need, Program
 
 # A process that loaded 0.7.0 before an upgrade on disk lacks the faster class.
@@ -479,7 +479,7 @@ class VariablePickler(Pickler):
         self._value: Any = None
         self._late: list[Reduced] = []
         self.objects: list[Any] = []
-        """The first objects that were copied, for `script_notices`."""
+        """The first objects that were copied, for `variables.notices`."""
         self.room = 0
         """How many more it lists."""
 

@@ -16,9 +16,9 @@ from typing import Any
 from weakref import ref
 
 from otp.core import script
-from otp.core.importer import is_importable
+from otp.core.imports.importer import is_importable
 from otp.core.module_objects import say_once
-from otp.core.newer import reduce_newer
+from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.script import MAIN, Program
 from otp.core.script_pickler import is_from_script, is_library, names_in
 

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any
 
 from otp.core import script
-from otp.core.newer import reduce_newer
+from otp.core.reducers.older_receivers import reduce_newer
 
 
 def mentioned(values: Iterable[Any], names: Collection[str]) -> list[str]:

@@ -11,8 +11,8 @@ from typing import Any
 
 import msgspec
 
-from otp.core.frames import Failure
 from otp.core.messages import Reason
+from otp.core.protocol.frames import Failure
 from otp.durable.rows import Answer, Call, Calls
 from otp.durable.state.outbox import pause_after
 

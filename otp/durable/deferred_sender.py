@@ -12,8 +12,8 @@ from otp.client.keys import CountShards
 from otp.copies.copy_server import CopyServer
 from otp.core import codec
 from otp.core.errors import Overloaded
-from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import Via, parse_via, wire_address
+from otp.core.protocol.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.tree import FRONT
 from otp.durable.error_tracking import trace_in_sender
 from otp.durable.reporter import HeldReport

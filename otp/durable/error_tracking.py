@@ -15,8 +15,8 @@ import msgspec
 
 from otp.core import codec, phrases
 from otp.core.errors import CallTimeout, HookFailed, ServerDown, Undecodable
-from otp.core.frames import Failure
 from otp.core.messages import DEFAULTS
+from otp.core.protocol.frames import Failure
 from otp.core.system import trackers
 from otp.durable.fit_record import CHECKING, REFUSING
 from otp.durable.missing.messages import NO_DATA

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import msgspec
 
-from otp.core.frames import Failure
 from otp.core.messages import Message, Request, replica_number
+from otp.core.protocol.frames import Failure
 from otp.durable.fit_record import FitRecord
 
 VALUE_BYTES_MAX = 1 << 20

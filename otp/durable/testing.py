@@ -14,9 +14,9 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from otp.core import codec
-from otp.core.frames import CALL, MSGPACK, Failure
-from otp.core.importer import is_actor, is_durable
+from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import Address, parse_via
+from otp.core.protocol.frames import CALL, MSGPACK, Failure
 from otp.core.system import extras
 from otp.durable.checks.checking import ClassCheck, ReceiverCheck, receiver_of
 from otp.durable.requests import OverdueCall, PendingTimer

@@ -6,7 +6,7 @@ import sys
 from typing import Any
 
 from otp.core import pickling
-from otp.core.importer import find
+from otp.core.imports.importer import find
 from otp.core.messages import Topology, node_of, parse_via
 
 LEARNED_MAX = 10_000

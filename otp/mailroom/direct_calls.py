@@ -1,4 +1,7 @@
-"""The mailroom's part in direct calls, which it does not carry: see `otp.core.direct`."""
+"""The mailroom's part in direct calls, which it does not carry.
+
+See `otp.core.protocol.direct_calls`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,8 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from otp.core.codec import encode, encode_frame
-from otp.core.direct import (
+from otp.core.messages import NOCONNECTION, Reason
+from otp.core.protocol.direct_calls import (
     LEASE_SECONDS,
     MAILROOM,
     AskForLease,
@@ -17,8 +21,7 @@ from otp.core.direct import (
     Lease,
     SlowCallEnded,
 )
-from otp.core.frames import CALL, ERROR, REPLY, Envelope, Failure
-from otp.core.messages import NOCONNECTION, Reason
+from otp.core.protocol.frames import CALL, ERROR, REPLY, Envelope, Failure
 from otp.mailroom.endpoint import CALL_SECONDS_MAX, CallKey, Endpoint, call_deadline
 from otp.mailroom.held_workers import HeldWorkers
 from otp.mailroom.stats.meters import CallMeters

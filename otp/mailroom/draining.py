@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from otp.core.frames import CALLS_DONE, DRAIN, MAILBOX_READ, Envelope
+from otp.core.protocol.frames import CALLS_DONE, DRAIN, MAILBOX_READ, Envelope
 from otp.mailroom.endpoint import Endpoint
 
 OWN_ROUNDS_MAX = 100

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from otp.core.frames import Dropped
+from otp.core.protocol.frames import Dropped
 
 CAUSES_MAX = 20
 """So many receivers and causes are told apart, since a program can make up countless addresses."""

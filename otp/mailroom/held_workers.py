@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from otp.core.codec import encode, encode_frame
-from otp.core.frames import (
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     INFO,

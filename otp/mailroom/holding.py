@@ -11,8 +11,8 @@ from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from otp.core.codec import encode_frame
-from otp.core.frames import CALL, Envelope, Failure
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, QueueLoad, large_sizes, weight
+from otp.core.protocol.frames import CALL, Envelope, Failure
 from otp.mailroom.endpoint import CALLS_MAX, QUEUE_BYTES_MAX, CallKey, call_deadline
 
 FRAMING_BYTES = 4

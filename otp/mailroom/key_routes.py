@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from otp.core.frames import (
+from otp.core.messages import missing_key
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     INFO,
@@ -15,7 +16,6 @@ from otp.core.frames import (
     KeyChanged,
     OpenKeys,
 )
-from otp.core.messages import missing_key
 from otp.mailroom.endpoint import Endpoint, Outbox
 from otp.mailroom.key_table import Deliver, Effect, KeyTable, Refuse
 from otp.mailroom.stats.meters import CallMeters

@@ -25,7 +25,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from otp.core.codec import encode
-from otp.core.frames import (
+from otp.core.protocol.frames import (
     IDLE,
     Envelope,
     Failure,

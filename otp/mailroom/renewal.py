@@ -10,10 +10,10 @@ from collections.abc import Callable
 from math import inf
 
 from otp.core.errors import StartError
-from otp.core.frames import TlsLoaded, TlsPem
+from otp.core.network.node_tls import Tls, TlsHandshake, chain_of, checked_chain, read_tls_files
+from otp.core.protocol.frames import TlsLoaded, TlsPem
 from otp.core.requests import Certificates
 from otp.core.system.key_files import read_key_file
-from otp.core.tls import Tls, TlsHandshake, chain_of, checked_chain, read_tls_files
 
 RETRY_SECONDS = 10.0
 """How often unusable files are tried again, since a certificate may not be valid yet."""

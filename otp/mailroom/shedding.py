@@ -12,7 +12,7 @@ from collections import deque
 import msgspec
 
 from otp.core import pickled
-from otp.core.frames import PICKLE, Envelope
+from otp.core.protocol.frames import PICKLE, Envelope
 from otp.mailroom.endpoint import has_timed_out
 
 DURATIONS_MAX = 32

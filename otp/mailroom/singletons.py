@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from otp.core.codec import NO_PICKLE, encode, encode_frame, without_pickle
-from otp.core.frames import (
+from otp.core.messages import local_address, node_of
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     HEARTBEAT,
@@ -34,8 +35,7 @@ from otp.core.frames import (
     HoldersChanged,
     Owners,
 )
-from otp.core.messages import local_address, node_of
-from otp.core.singleton_addresses import (
+from otp.core.protocol.singleton_addresses import (
     Place,
     SingletonAddresses,
     decode_masks,

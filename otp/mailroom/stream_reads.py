@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from otp.core.codec import encode
-from otp.core.frames import CAST, MSGPACK, SYSTEM, Envelope
 from otp.core.messages import CLOSE, NEXT
+from otp.core.protocol.frames import CAST, MSGPACK, SYSTEM, Envelope
 from otp.mailroom.endpoint import CallKey
 
 _READ = encode({"type": NEXT, "stream": 0})[:-1]

@@ -12,8 +12,10 @@ import socket
 from collections.abc import Callable
 
 from otp.core.codec import encode, encode_frame
-from otp.core.containment import contained
-from otp.core.frames import (
+from otp.core.loop.containment import contained
+from otp.core.messages import node_of
+from otp.core.network.transport import with_length
+from otp.core.protocol.frames import (
     ERROR,
     HELLO,
     Control,
@@ -24,9 +26,7 @@ from otp.core.frames import (
     LaneOpened,
     LaneRefused,
 )
-from otp.core.messages import node_of
 from otp.core.system.linux import is_confined
-from otp.core.transport import with_length
 from otp.supervisor.spawner import ChildProcess, Spawner
 
 DIALS_MAX = 1_024

@@ -23,8 +23,19 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from otp.core.containment import critical
-from otp.core.frames import (
+from otp.core.loop.containment import critical
+from otp.core.messages import (
+    KILLED,
+    NOCONNECTION,
+    NOPROC,
+    Down,
+    Exit,
+    Message,
+    Reason,
+    local_address,
+    node_of,
+)
+from otp.core.protocol.frames import (
     DEMONITOR,
     DOWN,
     EXIT,
@@ -37,17 +48,6 @@ from otp.core.frames import (
     Envelope,
     Locate,
     Post,
-)
-from otp.core.messages import (
-    KILLED,
-    NOCONNECTION,
-    NOPROC,
-    Down,
-    Exit,
-    Message,
-    Reason,
-    local_address,
-    node_of,
 )
 
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from traceback import walk_tb
 
-from otp.core.containment import is_system_error
-from otp.core.frames import NodeConfig
+from otp.core.loop.containment import is_system_error
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import Condition
 from otp.core.text import one_line
 
@@ -38,7 +38,7 @@ def summary_of(error: BaseException) -> str:
 
 
 class Mistakes:
-    """Records what `otp.core.containment` has caught. `log` gets each traceback once."""
+    """Records what `otp.core.loop.containment` has caught. `log` gets each traceback once."""
 
     def __init__(self, config: NodeConfig, log: Callable[[str], None]) -> None:
         self._log = log

@@ -9,8 +9,17 @@ import msgspec
 
 from otp.core import codec
 from otp.core.codec import encode
-from otp.core.frames import GROUPS, PICKLE, Alias, ConnectToAll, Control, Envelope, Failure, Post
 from otp.core.messages import NODE, Message, Via, wire_address
+from otp.core.protocol.frames import (
+    GROUPS,
+    PICKLE,
+    Alias,
+    ConnectToAll,
+    Control,
+    Envelope,
+    Failure,
+    Post,
+)
 from otp.core.requests import (
     OWN_REQUESTS,
     DemonitorGroup,

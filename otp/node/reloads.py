@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import IO
 
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.frozen import python_command
 from otp.core.system.linux import create_memory_file, kill_quietly, spawn, spawn_session
 

@@ -10,8 +10,9 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 
-from otp.core.containment import critical
-from otp.core.frames import (
+from otp.core.loop.containment import critical
+from otp.core.network.transport import ProtocolError
+from otp.core.protocol.frames import (
     STATE_BYTES_MAX,
     Alias,
     Control,
@@ -25,7 +26,6 @@ from otp.core.frames import (
     YieldLanes,
 )
 from otp.core.system.linux import is_confined, return_free_memory
-from otp.core.transport import ProtocolError
 from otp.node.links import AddressTable
 from otp.node.name_service import NameService
 from otp.supervisor.replacement import Replacement

@@ -22,7 +22,7 @@ def main() -> None:
 
     try:
         # Only here, so that even a failed import leads back.
-        from otp.core.frames import NodeConfig
+        from otp.core.protocol.frames import NodeConfig
         from otp.node.node import NodeProcess
         from otp.supervisor.spawner import FirstZygote
 

@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from otp.core import marker
-from otp.core.frames import NodeConfig
-from otp.core.log_names import SUFFIX, file_name
+from otp.core.node_files import run_marker
+from otp.core.node_files.log_names import SUFFIX, file_name
+from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import NodeFault
 from otp.core.system import safe_paths
 from otp.core.system.files import sync_name
@@ -34,7 +34,7 @@ class RunFlag:
         self._node = config.name
         self._began_at = time.time()  # so the line comes before all others of this node
         self._folder = config.logs.folder if config.logs else ""
-        if self._folder == os.path.join(config.run_dir, marker.LOGS):
+        if self._folder == os.path.join(config.run_dir, run_marker.LOGS):
             self._folder = ""  # the next node does not continue these logs
         node = UNNAMED if config.is_unnamed else config.name
         self._name = f".{file_name(f'{node}/{config.root.id}').removesuffix(SUFFIX)}.running"

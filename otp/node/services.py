@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
-from otp.core.containment import Contained
-from otp.core.frames import Failure, NodeConfig
+from otp.core.loop.containment import Contained
+from otp.core.protocol.frames import Failure, NodeConfig
 from otp.core.reports import GaveUp, Report
 from otp.core.system.safe_paths import remove_file
 from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor, walk

@@ -7,16 +7,24 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from otp.core.codec import encode_frame
-from otp.core.frames import ConnectToAll, Control, Envelope, NodeConfig, Owners, PeersFound, Post
 from otp.core.messages import NODE, parse_via
-from otp.core.requests import Whereis, WillRun
-from otp.core.singleton_addresses import (
+from otp.core.protocol.frames import (
+    ConnectToAll,
+    Control,
+    Envelope,
+    NodeConfig,
+    Owners,
+    PeersFound,
+    Post,
+)
+from otp.core.protocol.singleton_addresses import (
     Holders,
     SingletonAddresses,
     decode_masks,
     encode_masks,
     holder_of,
 )
+from otp.core.requests import Whereis, WillRun
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.replicas import expanded
 from otp.supervisor.spawner import Spawner

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 from msgspec.structs import replace
 
 from otp.core.cluster import ClusterView
-from otp.core.containment import contained, critical
-from otp.core.frames import NodeConfig
-from otp.core.reactor import Reactor
+from otp.core.loop.containment import contained, critical
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import Report, RunSkipped
 from otp.core.requests import Condition, Conditions, UnfinishedLine
 from otp.core.system.kill_switch import Guard

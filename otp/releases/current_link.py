@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from otp.core.release import is_within
+from otp.core.protocol.release import is_within
 from otp.core.system.files import sync
 from otp.core.system.linux import libc
 from otp.core.tree import EnvFile, WireChild, WireProbe

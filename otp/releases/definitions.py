@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from importlib.util import resolve_name
 
-from otp.core.release import Code, CodeError
+from otp.core.protocol.release import Code, CodeError
 from otp.releases import packages, save, scan
 from otp.releases.store import Archive
 

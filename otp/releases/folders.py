@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.typed_paths import absolute
 from otp.core.tree import WireChild
 

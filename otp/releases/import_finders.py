@@ -25,7 +25,7 @@ from importlib.util import MAGIC_NUMBER, cache_from_source, decode_source, spec_
 from types import CodeType, ModuleType
 from typing import Any
 
-from otp.core.release import Code, is_within
+from otp.core.protocol.release import Code, is_within
 from otp.releases import scan, store
 from otp.releases.store import Archive
 

@@ -12,7 +12,7 @@ from contextlib import closing
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from otp.core.release import Code, CodeError, moved
+from otp.core.protocol.release import Code, CodeError, moved
 
 if TYPE_CHECKING:
     from otp.releases.import_finders import SavedSources

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from otp.core.release import Code, is_within
+from otp.core.protocol.release import Code, is_within
 from otp.core.system import safe_paths
 from otp.releases import git, packages, store
 from otp.releases.comparison import Inputs, compare

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from otp.core.release import Code, is_within
+from otp.core.protocol.release import Code, is_within
 from otp.releases.store import digest
 
 _VERSION = f"python{sys.version_info.major}.{sys.version_info.minor}"

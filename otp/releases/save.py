@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from otp.core.release import Code, CodeError, Project, is_within, moved
+from otp.core.protocol.release import Code, CodeError, Project, is_within, moved
 from otp.core.system.file_systems import escaped, not_utf8
 from otp.releases import inputs, packages, store
 from otp.releases.permissions import Barrier, barriers

@@ -12,7 +12,7 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from importlib.machinery import EXTENSION_SUFFIXES
 
-from otp.core.release import CodeError, is_within
+from otp.core.protocol.release import CodeError, is_within
 from otp.core.system import safe_paths
 from otp.releases.store import digest
 

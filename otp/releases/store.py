@@ -20,8 +20,8 @@ from typing import BinaryIO
 
 import msgspec
 
-from otp.core.marker import CODE
-from otp.core.release import Code
+from otp.core.node_files.run_marker import CODE
+from otp.core.protocol.release import Code
 from otp.core.system import safe_paths
 from otp.core.system.files import replacing
 from otp.core.system.folder_writes import watched

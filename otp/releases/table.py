@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from otp.core.release import Code
+from otp.core.protocol.release import Code
 from otp.core.tree import WireChild
 from otp.releases.comparison import Difference, Inputs
 

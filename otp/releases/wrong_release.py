@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from otp.core.release import Code, is_within, moved
+from otp.core.protocol.release import Code, is_within, moved
 from otp.core.system.linux import subtree
 from otp.core.tree import WireChild
 from otp.releases import packages

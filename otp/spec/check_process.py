@@ -22,8 +22,8 @@ from importlib import machinery
 from multiprocessing.connection import Connection, Pipe
 from typing import Any, NamedTuple, TypeVar, cast
 
-from otp.core import importer
 from otp.core.errors import StartError
+from otp.core.imports import importer
 from otp.core.system import interpreter_check, linux
 from otp.core.system.descriptors import is_readable, open_standard_streams
 from otp.core.text import format_value

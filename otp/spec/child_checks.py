@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core import importer
+from otp.core.imports import importer
 from otp.core.text import did_you_mean, format_value
 from otp.core.tree import EnvSource, UserIds
 from otp.spec import environment, facts, rules

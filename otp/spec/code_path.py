@@ -7,7 +7,7 @@ import os
 import sys
 from collections.abc import Iterator
 
-from otp.core.release import CodeError
+from otp.core.protocol.release import CodeError
 from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value, is_import_path
 from otp.spec.tree import ChildSpec, Supervisor, inherited, paths

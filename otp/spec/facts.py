@@ -16,10 +16,11 @@ from typing import Any, NamedTuple, Self, cast
 
 import msgspec
 
-from otp.core import codec, importer
+from otp.core import codec
 from otp.core.hints.reading import signature_of
+from otp.core.imports import importer
 from otp.core.messages import Request
-from otp.core.release import Code
+from otp.core.protocol.release import Code
 from otp.core.text import did_you_mean, format_value
 
 _BY_NAME = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)

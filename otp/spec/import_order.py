@@ -12,9 +12,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from otp.core import importer, off_path
-from otp.core.frames import Place
-from otp.core.release import Code
+from otp.core.imports import importer, outside_modules
+from otp.core.protocol.frames import Place
+from otp.core.protocol.release import Code
 from otp.spec import check_process
 from otp.spec.facts import Facts, ModuleFacts, Query
 
@@ -42,7 +42,7 @@ def ask(
     job = partial(answer, queries, preloads=preloads, is_release=code is not None)
     if code is None:
         setting = check_process.Setting(tuple(sys.path), environ)
-        job = partial(job, places=off_path.of_program())
+        job = partial(job, places=outside_modules.of_program())
     else:
         setting = check_process.Setting(code.path, environ, python=code.python)
     return check_process.run(job, setting, IMPORT_SECONDS_MAX + extension)
@@ -56,7 +56,7 @@ def answer(
     places: Mapping[str, Place] | None = None,
 ) -> Answers:
     """Does the work of `ask`, in the short-lived process."""
-    off_path.install(places or {})
+    outside_modules.install(places or {})
     if is_release:
         check_process.ignore_bytecode()
     answers = []

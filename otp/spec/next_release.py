@@ -6,7 +6,7 @@ that unchanged children have equal specs, and `../data` means the same as after 
 
 from __future__ import annotations
 
-from otp.core.release import is_within, moved
+from otp.core.protocol.release import is_within, moved
 from otp.core.system.typed_paths import absolute
 
 links: dict[str, str] = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from otp.core import importer
+from otp.core.imports import importer
 from otp.core.system import extras
 from otp.core.text import format_value
 from otp.spec import rules

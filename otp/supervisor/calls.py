@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Any, Literal
 
-from otp.core.containment import Recover, contained
-from otp.core.frames import Failure
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.containment import Recover, contained
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.protocol.frames import Failure
 from otp.core.requests import (
     ChildInfo,
     GetChildSpec,

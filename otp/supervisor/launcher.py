@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from otp.core.containment import Mistake, converted, critical
+from otp.core.loop.containment import Mistake, converted, critical
 from otp.core.messages import Reason
 from otp.core.reports import NodeFault
 from otp.core.requests import StartDynamic

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from otp.core import text as sizes
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.containment import contained
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.containment import contained
+from otp.core.loop.reactor import Reactor, Timer
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor, Timer
 from otp.core.system import linux
 from otp.core.system.fork_memory import ServerMemory
 from otp.supervisor.spawner import ChildProcess, Spawner

@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.files import make_folder, sync_name, write_file
 from otp.releases.folders import are_releases
 from otp.supervisor.state_writer import Saved, StateWriter

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from otp.core.containment import Contained, contained
-from otp.core.reactor import Descriptor, Reactor
+from otp.core.loop.containment import Contained, contained
+from otp.core.loop.reactor import Descriptor, Reactor
 from otp.core.system.descriptors import is_readable
 from otp.core.system.folder_writes import watched
 

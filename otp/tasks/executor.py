@@ -35,9 +35,10 @@ import msgspec
 from otp.client.client import forked
 from otp.client.node import Node
 from otp.client.start import StartedNode, start
-from otp.core import importer, script
+from otp.core import script
 from otp.core.errors import StartError
-from otp.core.marker import new_results
+from otp.core.imports import importer
+from otp.core.node_files.run_marker import new_results
 from otp.core.system.linux import cpu_count
 from otp.core.system.notify import environ_without_socket
 from otp.core.system.requirements import check_can_start

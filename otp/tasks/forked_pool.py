@@ -20,10 +20,11 @@ from typing import Any, NoReturn
 import msgspec
 
 # A fork could not import it while another thread of the program is doing so.
-import otp.core.script_variables  # noqa: F401
+import otp.core.variables.script_variables  # noqa: F401
 from otp.client.forked_node import ForkedNode, ProgramSettings
-from otp.core import importer, script
+from otp.core import script
 from otp.core.errors import OtpError, StartError
+from otp.core.imports import importer
 from otp.core.pickled import Pickled
 from otp.spec.tree import ChildSpec, Supervisor
 from otp.tasks.held_locks import HeldLocks

@@ -13,7 +13,7 @@ from functools import partial
 from multiprocessing import queues, synchronize, util
 from typing import Any
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 
 HELD_SECONDS_MAX = 5.0
 """A lock counts as lost if it stays held for this long after a crash."""

@@ -23,7 +23,7 @@ from types import CodeType, FunctionType, MethodType, WrapperDescriptorType
 from typing import Any
 
 from otp.core import script
-from otp.core.importer import is_importable
+from otp.core.imports.importer import is_importable
 from otp.core.pickled import Reduced, prepare
 
 _CODE = (type, FunctionType)

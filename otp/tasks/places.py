@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system.linux import kill_quietly
 from otp.tasks.held_locks import HeldLocks
 

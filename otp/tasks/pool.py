@@ -31,14 +31,14 @@ from otp.client.tasks import printing_errors
 from otp.core import script
 from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import OtpError, TaskFailed
-from otp.core.frames import CALL, CAST
-from otp.core.marker import new_results
 from otp.core.messages import KILLED, Reason
+from otp.core.network.transport import ProtocolError
+from otp.core.node_files.run_marker import new_results
 from otp.core.paths import is_below
+from otp.core.protocol.frames import CALL, CAST
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
-from otp.core.transport import ProtocolError
 from otp.tasks import program_logging
 from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread, broken_pool
 from otp.tasks.runner import Claims, ReleaseScripts, UseClaims

@@ -23,7 +23,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from otp.core import importer, pickling
+from otp.core import pickling
+from otp.core.imports import importer
 from otp.tasks import log_handlers, log_questions, log_socket
 from otp.tasks.log_handlers import Place, Route, all_loggers
 from otp.tasks.log_questions import Program, Setup

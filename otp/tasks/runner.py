@@ -17,12 +17,13 @@ from functools import partial
 from types import BuiltinFunctionType, CoroutineType, FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, NoReturn
 
-from otp.core import importer, pickling, raised, script
+from otp.core import pickling, raised, script
 from otp.core.errors import Stop
-from otp.core.frames import LEAVE
-from otp.core.marker import new_results
+from otp.core.imports import importer
 from otp.core.messages import TRUSTED_MESSAGES, Message
+from otp.core.node_files.run_marker import new_results
 from otp.core.pickled import Pickled, dump_beside
+from otp.core.protocol.frames import LEAVE
 from otp.core.system.call_timer import CallTimer
 from otp.core.system.fork_memory import OwnMemory
 from otp.core.system.safe_paths import folder, open_file, remove_file

@@ -20,8 +20,10 @@ from functools import partial
 from types import CodeType
 from typing import Any, NamedTuple
 
-from otp.core import importer, marker, pickling, script
+from otp.core import pickling, script
 from otp.core.errors import StartError
+from otp.core.imports import importer
+from otp.core.node_files import run_marker
 from otp.core.pickled import Pickled
 from otp.core.script import MAIN
 
@@ -76,11 +78,11 @@ class ScriptRun(NamedTuple):
     def _variable_check(self, initializer: object) -> Callable[[object], None] | None:
         """Returns the check for this worker's functions. A replacement does not repeat it."""
         run_dir, replica = os.environ.get("OTP_NODE_DIR"), os.environ.get("OTP_REPLICA", "0")
-        if not self.digests or not run_dir or not marker.is_first(run_dir, f"check-{replica}"):
+        if not self.digests or not run_dir or not run_marker.is_first(run_dir, f"check-{replica}"):
             return None
         from otp.tasks.variable_notice import VariableCheck
 
-        may_print = partial(marker.is_first, run_dir, "notice")
+        may_print = partial(run_marker.is_first, run_dir, "notice")
         return VariableCheck(self.who, self.code, self.digests, may_print, initializer).check
 
     def _special_variables(self) -> dict[str, Any]:

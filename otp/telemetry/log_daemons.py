@@ -20,7 +20,7 @@ from typing import Literal
 import msgspec
 
 from otp.core.large import F_ADD_SEALS, SEALS
-from otp.core.reactor import Callback, Reactor, Timer
+from otp.core.loop.reactor import Callback, Reactor, Timer
 from otp.core.system.descriptors import is_writable
 from otp.core.system.linux import create_memory_file
 from otp.telemetry.log_format import Stream, short_path

@@ -28,7 +28,7 @@ from typing import BinaryIO, NamedTuple, cast, get_args
 import msgspec
 
 from otp.core import phrases
-from otp.core.log_names import (
+from otp.core.node_files.log_names import (
     HEADER,
     LINE_BYTES_MAX,
     LINK,

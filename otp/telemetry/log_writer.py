@@ -12,8 +12,8 @@ from _thread import start_new_thread  # bound before gevent can replace it by gr
 from collections.abc import Callable
 
 from otp.core import phrases
-from otp.core.frames import Control, DiskStalled, LinesDropped, LoggerProblem
-from otp.core.reactor import Descriptor, Reactor, Timer
+from otp.core.loop.reactor import Descriptor, Reactor, Timer
+from otp.core.protocol.frames import Control, DiskStalled, LinesDropped, LoggerProblem
 from otp.core.system.descriptors import is_readable
 from otp.core.system.folder_writes import PATIENCE_SECONDS, STALL_SECONDS, STALLED
 

@@ -25,7 +25,9 @@ from functools import partial
 import msgspec
 
 from otp.core import phrases
-from otp.core.frames import (
+from otp.core.loop.reactor import Descriptor, Reactor, Timer
+from otp.core.network.transport import NodeConnection
+from otp.core.protocol.frames import (
     CaptureOutput,
     Control,
     DiskStalled,
@@ -44,8 +46,6 @@ from otp.core.frames import (
     UnfinishedChanged,
     WorkerStarted,
 )
-from otp.core.reactor import Descriptor, Reactor, Timer
-from otp.core.transport import NodeConnection
 from otp.core.tree import LOG_STOP_SECONDS_MAX, LogConfig, LogFormat
 from otp.telemetry import log_unfinished
 from otp.telemetry.log_daemons import (

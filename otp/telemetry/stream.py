@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from otp.core.reactor import Callback, Descriptor, Reactor
+from otp.core.loop.reactor import Callback, Descriptor, Reactor
 from otp.core.system.descriptors import is_writable
 
 QUEUE_BYTES_MAX = 256 * 1024

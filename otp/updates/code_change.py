@@ -11,10 +11,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otp.core import import_limit
-from otp.core.frames import Failure
+from otp.core.imports import import_limit
 from otp.core.messages import Reason
 from otp.core.paths import is_in_any
+from otp.core.protocol.frames import Failure
 from otp.core.requests import DeployInfo
 from otp.core.states import is_down, is_in_crash_loop
 from otp.core.tree import WireChild, WireSupervisor, walk

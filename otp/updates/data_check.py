@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from otp.core.containment import contained
+from otp.core.loop.containment import contained
 from otp.core.messages import Reason
-from otp.core.release import MODULE, CallsCheck, DataCheck, Verdict
+from otp.core.protocol.release import MODULE, CallsCheck, DataCheck, Verdict
 from otp.core.system.folder_writes import patiently
 from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor, walk
 from otp.releases.table import Release

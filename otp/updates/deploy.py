@@ -41,8 +41,8 @@ from functools import partial, reduce
 
 from msgspec.structs import replace
 
-from otp.core.frames import Failure
-from otp.core.release import NO_LINK
+from otp.core.protocol.frames import Failure
+from otp.core.protocol.release import NO_LINK
 from otp.core.requests import Deploy, RestartChild
 from otp.core.tree import WireChild, WireSupervisor
 from otp.releases.current_link import link_problem, move_link

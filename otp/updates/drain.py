@@ -8,8 +8,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from otp.core.containment import Contained
-from otp.core.frames import CALLS_DONE, MAILBOX_READ, STREAMS_DONE
+from otp.core.loop.containment import Contained
+from otp.core.protocol.frames import CALLS_DONE, MAILBOX_READ, STREAMS_DONE
 from otp.spec.diff import Path
 from otp.supervisor.replacement import Replacement
 from otp.supervisor.running import RunningSupervisor

@@ -12,7 +12,7 @@ from contextlib import closing
 from functools import partial
 
 from otp.core.paths import is_in_any
-from otp.core.release import Verdict, moved
+from otp.core.protocol.release import Verdict, moved
 from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.diff import overlap

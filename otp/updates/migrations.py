@@ -10,9 +10,9 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from otp.core.containment import Contained
-from otp.core.frames import Failure
+from otp.core.loop.containment import Contained
 from otp.core.messages import NORMAL, Reason
+from otp.core.protocol.frames import Failure
 from otp.core.requests import Condition
 from otp.core.tree import WireChild, walk
 from otp.spec.diff import Path, is_awaited

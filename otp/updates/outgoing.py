@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
-from otp.core.containment import Contained
+from otp.core.loop.containment import Contained
 from otp.core.paths import is_in_any
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_awaited, is_job

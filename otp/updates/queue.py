@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from otp.core import requests
-from otp.core.containment import Contained, contained, critical
-from otp.core.frames import Failure
-from otp.core.release import NOT_COMPARED
+from otp.core.loop.containment import Contained, contained, critical
+from otp.core.protocol.frames import Failure
+from otp.core.protocol.release import NOT_COMPARED
 from otp.core.requests import Condition, DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan

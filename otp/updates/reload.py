@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.core.tree import is_forgotten
 from otp.spec.diff import (
     Add,

@@ -25,9 +25,9 @@ import msgspec
 from msgspec.structs import replace
 
 from otp.core import phrases
-from otp.core.frames import CALLS_DONE, STREAMS_DONE, Failure, Shutdown
+from otp.core.loop.reactor import Timer
 from otp.core.messages import Reason
-from otp.core.reactor import Timer
+from otp.core.protocol.frames import CALLS_DONE, STREAMS_DONE, Failure, Shutdown
 from otp.core.requests import (
     ChildInfo,
     StopChild,

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, TypeVar
 
-from otp.core.containment import contained, converted, critical
+from otp.core.loop.containment import contained, converted, critical
 from otp.core.requests import (
     UpdateState,
 )

@@ -13,10 +13,10 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from otp.core import containment
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.containment import Contained, contained
-from otp.core.frames import Failure
+from otp.core.loop import containment
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.containment import Contained, contained
+from otp.core.protocol.frames import Failure
 from otp.core.requests import Phase, UpdateInfo
 from otp.spec.diff import Path, overlap
 from otp.supervisor import events as e

@@ -10,9 +10,9 @@ import msgspec
 
 from otp.core import codec
 from otp.core.errors import OtpError
-from otp.core.frames import CALL, ERROR, HELLO, REPLY, Envelope
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket
+from otp.core.loop.reactor import Reactor
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import CALL, ERROR, HELLO, REPLY, Envelope
 from otp.supervisor.calls import Respond
 
 

@@ -5,8 +5,8 @@ and what no file knows. The new version builds everything else from the tree's f
 start. Fields may be added, with defaults. Any other change needs a new `FORMAT`.
 
 The format also covers the requests `Upgrade` and `AwaitUpgrade`, the entry of
-`otp.client.upgradable`, the frame of `release_zygote`, the addresses of children, and the marks by
-which `owner_of` knows the orphans of a program.
+`otp.client.starting.upgradable`, the frame of `release_zygote`, the addresses of children, and the
+marks by which `owner_of` knows the orphans of a program.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from otp.core.frames import NodeConfig
+from otp.core.network.transport import with_length
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.frozen import python_command
 from otp.core.system.linux import create_memory_file
 from otp.core.system.notify import VARIABLE
-from otp.core.transport import with_length
 
 FORMAT = 1
 RELEASE_SECONDS_MAX = 30.0

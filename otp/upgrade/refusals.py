@@ -10,7 +10,7 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-from otp.core.release import Code, CodeError
+from otp.core.protocol.release import Code, CodeError
 from otp.core.requests import UpgradeRefusal
 from otp.core.tree import WireChild, walk
 from otp.releases import store

@@ -12,11 +12,11 @@ from typing import Any, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from otp.core import marker
-from otp.core.containment import contained, critical
-from otp.core.frames import Failure, NodeConfig
+from otp.core.loop.containment import contained, critical
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
+from otp.core.node_files import run_marker
+from otp.core.protocol.frames import Failure, NodeConfig
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.requests import (
     AwaitUpgrade,
@@ -511,13 +511,13 @@ def _own_children(tree: WireSupervisor) -> Iterator[tuple[str, WireChild | WireS
 
 def _update_marker(config: NodeConfig) -> None:
     """Tells `otp logs` and `otp top --web` where this version has its files and its dashboard."""
-    old = marker.read(config.run_dir)
+    old = run_marker.read(config.run_dir)
     if old is None:
         return
     folder = config.logs.folder if config.logs else ""
-    own_logs = old.own_logs or folder == os.path.join(config.run_dir, marker.LOGS)
+    own_logs = old.own_logs or folder == os.path.join(config.run_dir, run_marker.LOGS)
     url = config.dashboard.url if config.dashboard else ""
     new = replace(old, log_dir=folder, own_logs=own_logs, dashboard=url)
     if new != old:
         with suppress(OSError):  # a full disk is no reason to fail
-            marker.write(config.run_dir, new)
+            run_marker.write(config.run_dir, new)

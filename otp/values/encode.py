@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from otp.core.msgpack_check import SCALARS, encoded
-from otp.core.transport import FRAME_BYTES_MAX
+from otp.core.network.transport import FRAME_BYTES_MAX
 from otp.values import arrays, models, times
 from otp.values.errors import SerializationError, field_step, item_step, record_as_key, unsupported
 from otp.values.type_info import NATIVE, added, field_names, kind_of

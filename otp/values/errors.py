@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from otp.core.importer import is_actor
+from otp.core.imports.importer import is_actor
 from otp.core.shared import Shared
 from otp.core.text import format_value
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from otp.core.msgpack_check import SCALARS, encoded
-from otp.core.transport import FRAME_BYTES_MAX
+from otp.core.network.transport import FRAME_BYTES_MAX
 from otp.values import models
 from otp.values.compare import difference, same
 from otp.values.decode import as_serialization_error, converted

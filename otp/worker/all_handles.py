@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from otp.core import codec
 from otp.core.errors import NoProcess, NotRestarted, OtpError, SomeFailed, Undecodable
-from otp.core.importer import is_actor, is_durable
+from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import NODE
 from otp.core.requests import PlacesOf, WhichChildren, WillRun, whereis
 from otp.worker.handles import CALL_SECONDS, AwaitedMethod, HandleOwner, Invocation

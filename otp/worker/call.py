@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from otp.core import pickling, raised, script
 from otp.core.errors import NoProcess, ServerDown, TaskFailed
-from otp.core.importer import is_importable
+from otp.core.imports.importer import is_importable
 from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
 from otp.core.pickled import Pickled, Reduced
 from otp.core.script import Need, Snapshot
@@ -152,7 +152,7 @@ def _dump_from_script(
     function: Callable[..., Any], needs: frozenset[Need], snapshot: Snapshot
 ) -> tuple[script.Program, bytes, Callable[[], bytes | Pickled] | None]:
     """Pickles a function as `dump_function` does, but without variables that the workers have."""
-    from otp.core.script_variables import Script, dump_function
+    from otp.core.variables.script_variables import Script, dump_function
 
     if snapshot.runs:
         pickled = Script(function, needs)
@@ -180,7 +180,7 @@ def _pack_call(
     data, needs = pickling.refer((arguments, keywords))
     if snapshot.runs or getattr(function, "__module__", None) != script.MAIN:
         return PackedFunction(function, needs, snapshot), data
-    from otp.core.script_variables import unchanged
+    from otp.core.variables.script_variables import unchanged
 
     return unchanged(function, needs, snapshot, PackedFunction), data
 

@@ -12,10 +12,10 @@ import msgspec
 from pyee.base import EventEmitter
 
 from otp.core import codec, pickling
-from otp.core.frames import MSGPACK
 from otp.core.handler_warnings import watch_for_dicts
-from otp.core.importer import find
+from otp.core.imports.importer import find
 from otp.core.messages import Message, Reason, Request, stop_reason
+from otp.core.protocol.frames import MSGPACK
 from otp.worker.gen_server import From, GenServer, NoReply
 
 HANDLERS_MAX = 10_000

@@ -14,7 +14,14 @@ from math import inf
 from typing import Any
 
 from otp.core.codec import encode
-from otp.core.frames import DRAIN, STATE_BYTES_MAX, AskForState, Envelope, StateEnd, StatePart
+from otp.core.protocol.frames import (
+    DRAIN,
+    STATE_BYTES_MAX,
+    AskForState,
+    Envelope,
+    StateEnd,
+    StatePart,
+)
 from otp.core.raised import text_of
 from otp.worker.process import Process
 

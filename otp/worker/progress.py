@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from otp.core.frames import PROBE, Envelope, WorkerProgressed
+from otp.core.protocol.frames import PROBE, Envelope, WorkerProgressed
 from otp.core.tree import HealthConfig
 from otp.worker.mailbox import Mailbox
 

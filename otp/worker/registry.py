@@ -67,8 +67,8 @@ from typing import Any
 import msgspec
 
 from otp.core import pickling
-from otp.core.frames import PICKLE
 from otp.core.messages import Pid
+from otp.core.protocol.frames import PICKLE
 from otp.core.requests import (
     DemonitorGroup,
     JoinGroup,

@@ -15,7 +15,7 @@ from typing import Any
 
 from otp.core import requests as r
 from otp.core.codec import classes_in
-from otp.core.frames import OTHER_USER, REMOTE, SAVED, Envelope
+from otp.core.protocol.frames import OTHER_USER, REMOTE, SAVED, Envelope
 from otp.core.tree import FRONT, WireSupervisor
 
 

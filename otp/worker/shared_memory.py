@@ -12,8 +12,8 @@ import os
 import sys
 from typing import Any
 
-from otp.core import importer
-from otp.core.after_import import AfterImport
+from otp.core.imports import importer
+from otp.core.imports.after_import import AfterImport
 
 _TRACKER = "multiprocessing.resource_tracker"
 _KIND = "shared_memory"

@@ -16,8 +16,8 @@ import msgspec
 
 from otp.core import codec, pickled, pickling
 from otp.core.errors import NoProcess, OtpError, ServerDown, StreamClosed
-from otp.core.frames import MSGPACK, PICKLE, TRUSTED
 from otp.core.messages import CLOSE, NEXT, NOPROC, Address, Reason
+from otp.core.protocol.frames import MSGPACK, PICKLE, TRUSTED
 from otp.worker.methods import END, Stream
 
 _ONE_WAY = "cannot send a value into an actor's stream; pass it to another method instead"

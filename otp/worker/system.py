@@ -11,8 +11,18 @@ from typing import Any
 import msgspec
 
 from otp.core.codec import KINDS, decode_frame, encode
-from otp.core.frames import CALL, DOWN, ERROR, EXIT, PICKLE, REPLY, STALLED, Envelope, Failure
 from otp.core.large import LargeBody
+from otp.core.protocol.frames import (
+    CALL,
+    DOWN,
+    ERROR,
+    EXIT,
+    PICKLE,
+    REPLY,
+    STALLED,
+    Envelope,
+    Failure,
+)
 from otp.core.system import linux
 from otp.worker.gen_server import GenServer
 from otp.worker.process import Process

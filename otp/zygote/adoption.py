@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from otp.core.frames import Spawn
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.protocol.frames import Spawn
 from otp.core.system.linux import kill_quietly
 from otp.zygote.child import PAYLOADS_MAX
 from otp.zygote.spares import JOB_BYTES_MAX, Job, Spares, shortened

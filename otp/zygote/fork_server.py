@@ -17,8 +17,11 @@ from typing import NoReturn
 
 import msgspec
 
-from otp.core import codec, importer
-from otp.core.frames import (
+from otp.core import codec
+from otp.core.imports import importer
+from otp.core.messages import Reason
+from otp.core.network.transport import receive_fds, with_length
+from otp.core.protocol.frames import (
     Control,
     ImportBegan,
     ImportFailed,
@@ -27,10 +30,8 @@ from otp.core.frames import (
     WorkerStarted,
     ZygoteRestarted,
 )
-from otp.core.messages import Reason
-from otp.core.release import CodeError
+from otp.core.protocol.release import CodeError
 from otp.core.system.linux import kill_quietly, libc, merge_memory
-from otp.core.transport import receive_fds, with_length
 from otp.releases import import_hook
 from otp.worker import process_end
 from otp.zygote import child, imports

@@ -22,7 +22,7 @@ from collections.abc import Iterator, Mapping
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from otp.core.after_import import AfterImport
+from otp.core.imports.after_import import AfterImport
 from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
 from otp.zygote.known_libraries import LIBRARIES, ForkHooks, Library, requested_threads

@@ -18,10 +18,10 @@ from collections.abc import Callable, Collection
 
 import msgspec
 
-from otp.core.frames import Spawn
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.network.transport import receive_fds
+from otp.core.protocol.frames import Spawn
 from otp.core.system.linux import create_memory_file, kill_quietly
-from otp.core.transport import receive_fds
 from otp.zygote.warm_up import warm_up
 
 SPARES_MAX = 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from otp.core import pickling
-from otp.core.frames import SlowStart
+from otp.core.protocol.frames import SlowStart
 from otp.core.reports import NOT_PRELOADED
 from otp.core.system.linux import is_confined
 from otp.core.tree import WireChild

@@ -17,7 +17,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NoReturn, Protocol
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system import stack_text, stacks
 from otp.core.system.linux import kill_quietly, protect_from_oom, raise_open_files, set_process_name
 from otp.worker import process_end, shared_buffers, shared_memory

@@ -14,10 +14,10 @@ import socket
 
 from otp.core import pickling
 from otp.core.codec import encode
-from otp.core.frames import CALL, Envelope, Shutdown, Spawn
 from otp.core.messages import Request
+from otp.core.network.transport import with_length
+from otp.core.protocol.frames import CALL, Envelope, Shutdown, Spawn
 from otp.core.system.file_budget import spare_descriptor
-from otp.core.transport import with_length
 from otp.core.tree import WireChild
 from otp.worker import gen_server
 from otp.worker.gen_server import From, GenServer

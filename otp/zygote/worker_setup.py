@@ -10,8 +10,8 @@ from functools import partial
 
 import msgspec
 
-from otp.core import importer
-from otp.core.frames import Spawn
+from otp.core.imports import importer
+from otp.core.protocol.frames import Spawn
 from otp.core.system.linux import is_confined
 from otp.worker.loop import crash_reason
 from otp.zygote import debugger

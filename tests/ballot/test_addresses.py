@@ -9,7 +9,7 @@ import pytest
 from ballot.cluster import node, site_answer
 from ballot.follow.site_client import SiteClient
 from ballot.office.mail.smtp import Connection, MailServer
-from otp.core import tcp
+from otp.core.network import tcp
 from tests.support.addresses import HOST, SECONDS_MAX, behind_dead_addresses
 
 

@@ -19,12 +19,12 @@ from typing import Any, Self
 
 from otp.core import codec
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import INFO, MSGPACK, REPLY, Envelope
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import INFO, MSGPACK, REPLY, Envelope
 from otp.core.reports import Report
 from otp.core.requests import CountChildren, WhichChildren
-from otp.core.transport import FrameSocket
 from otp.spec import encode as encode_spec
 from otp.supervisor import events as s
 from otp.supervisor.running import RunningSupervisor

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
 from otp.core.tree import WireSupervisor
 from otp.supervisor import events as e
 from otp.supervisor.running import RunningSupervisor

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from otp.core.frames import Failure
 from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
+from otp.core.protocol.frames import Failure
 from otp.core.requests import ChildCounts, ChildInfo
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.events import ChildEntry, Ok, RequestError

@@ -23,8 +23,8 @@ from typing import Any
 import otp
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
+from otp.core.network.transport import with_length
 from otp.core.requests import GetDeclared, Subscribe
-from otp.core.transport import with_length
 from tests.fuzz.frames import Frames
 from tests.support.mistakes import MistakesFile
 from tests.support.ports import ports_in_a_row

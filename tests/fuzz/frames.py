@@ -8,10 +8,10 @@ from random import Random
 from typing import Any
 
 import otp.sys
-from otp.core import frames as f
 from otp.core import requests as r
 from otp.core.codec import encode
 from otp.core.messages import KILLED, NODE, NORMAL, SHUTDOWN, Down, Exit, Message
+from otp.core.protocol import frames as f
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireSupervisor
 from otp.node.groups import GroupUpdate
 from otp.spec.diff import digest

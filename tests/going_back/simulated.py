@@ -27,9 +27,9 @@ from otp.client.control_connection import ControlConnection, NoReplyInTime
 from otp.core import requests
 from otp.core.codec import to_exception
 from otp.core.errors import Disconnected, OtpError
-from otp.core.frames import Failure, NodeConfig
 from otp.core.messages import NORMAL, Reason
-from otp.core.release import Code, Project
+from otp.core.protocol.frames import Failure, NodeConfig
+from otp.core.protocol.release import Code, Project
 from otp.core.tree import WireChild, WireSupervisor
 from otp.node.wiring import Parts
 from otp.releases import current_link

@@ -28,7 +28,7 @@ def sources() -> dict[str, str]:
 @pytest.mark.parametrize(
     "code",
     [
-        'importlib.import_module("otp.client.sent_handles").arrive()',
+        'importlib.import_module("otp.client.handles.sent_handles").arrive()',
         'import_module(\n    "otp"\n)',
         'import_module("..client", __package__)',
         'import_module(f"{__package__}.client")',

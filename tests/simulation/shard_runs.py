@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from types import SimpleNamespace
 
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable import call_queue, runner, shard_copy
 from otp.durable.classes import later
 from otp.durable.state import commands, outbox, receipts, table

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from unittest import mock
 
-from otp.core import containment
+from otp.core.loop import containment
 
 PROBLEM = "the node has hit a planted bug"
 

@@ -16,7 +16,7 @@ import pytest
 import otp
 from otp.client.run_dir import socket_in
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import HELLO, MSGPACK, Envelope
+from otp.core.protocol.frames import HELLO, MSGPACK, Envelope
 from otp.core.requests import ProcessInfo
 from otp.core.system.linux import children, subtree
 from otp.testing import eventually

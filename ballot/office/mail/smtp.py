@@ -55,8 +55,8 @@ from ballot.office.mail.smtp_replies import (
 )
 from ballot.office.members.member_list import ascii_domain, mail_address
 from ballot.report.stages import WITH_LINKS
-from otp.core import tcp
-from otp.core.tls_clients import client_context
+from otp.core.network import tcp
+from otp.core.network.client_tls import client_context
 
 MAILS_PER_HOUR = 200
 """The default rate. Common web hosts accept 250 emails per hour, and discard the rest."""

@@ -32,7 +32,7 @@ from otp.cli.command import (
     prose,
 )
 from otp.cli.run import enter_project, node_name, project_arguments, tree_of
-from otp.client import project
+from otp.client.projects import project
 from otp.client.run_dir import running
 from otp.core.errors import OtpError
 from otp.core.system.files import write_output

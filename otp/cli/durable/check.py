@@ -15,8 +15,8 @@ from otp.cli.durable.child import SHARD_SECONDS, Child, chosen_child, client_of,
 from otp.client.control import durable
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import declared_by
-from otp.core import importer
 from otp.core.errors import OtpError
+from otp.core.imports import importer
 from otp.core.text import one_line
 from otp.durable.checks.running import check_running, local_stats
 from otp.durable.requests import OLDER_NODE, AcceptClass

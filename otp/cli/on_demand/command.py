@@ -12,7 +12,7 @@ from otp.cli.command import OK, Command, UsageError, ask, complain, run_dir
 from otp.cli.on_demand.arguments import TYPES, find_server, refuse_loop
 from otp.cli.on_demand.relay import Relay
 from otp.cli.on_demand.server import Server, is_updating
-from otp.core.reactor import Descriptor, Reactor
+from otp.core.loop.reactor import Descriptor, Reactor
 from otp.core.requests import GetDeclared, ListUpdates, NodeInfo
 from otp.core.tree import walk
 from otp.spec.paths import Entry

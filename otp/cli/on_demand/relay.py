@@ -20,7 +20,7 @@ from otp.cli.on_demand.arguments import Address
 from otp.cli.on_demand.server import Server, StartFailed, log
 from otp.cli.on_demand.tunnel import Tunnel, open_pipes, reset_on_close
 from otp.core.errors import OtpError
-from otp.core.reactor import Callback, Descriptor, Reactor, Timer
+from otp.core.loop.reactor import Callback, Descriptor, Reactor, Timer
 from otp.core.system.descriptors import is_its_own_peer
 
 POLL_SECONDS = 0.02

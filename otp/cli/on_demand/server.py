@@ -17,8 +17,8 @@ from typing import Any
 from otp.cli.command import OK, complain
 from otp.client.control.failed_wakes import IN_TRANSITION, failure_of, ready_pids
 from otp.client.control_connection import ControlConnection
-from otp.core import marker
 from otp.core.errors import OtpError, SupervisorError
+from otp.core.node_files import run_marker
 from otp.core.paths import is_within
 from otp.core.requests import (
     ListUpdates,
@@ -47,7 +47,7 @@ class Server:
         self._supervisor = above or "/"
 
         # A path can be too long for the name of a file.
-        file = marker.relay_lock(run_dir, zlib.crc32(path.encode()))
+        file = run_marker.relay_lock(run_dir, zlib.crc32(path.encode()))
         self._lock = os.open(file, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
     def wake(self) -> frozenset[int]:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.reactor import Reactor, Timer
 from otp.core.system.descriptors import wait_for
 
 READ_BYTES = 256 * 1024

@@ -19,15 +19,15 @@ from otp.cli.command import (
     run_dir,
     tree_lines,
 )
-from otp.core import marker
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.core.text import one_line
 
 
 def _top(arguments: argparse.Namespace) -> None:
     folder = run_dir(arguments)
     if arguments.web:
-        found = marker.read(folder)
+        found = run_marker.read(folder)
         if found is None or not found.dashboard:
             raise OtpError('this node has no dashboard: add `web: "127.0.0.1:9000"` to `node:`')
         print_lines(found.dashboard)

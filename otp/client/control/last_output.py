@@ -11,8 +11,9 @@ from typing import Any
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line
 from otp.client.control_connection import ControlConnection
-from otp.core import marker, phrases
+from otp.core import phrases
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.core.paths import is_within
 from otp.core.requests import NodeInfo
 from otp.telemetry import log_files
@@ -47,7 +48,7 @@ def failed_output(
 
     Without `until`, the failure is so recent that the logger may not have written it yet.
     """
-    found = marker.read(run_dir) if run_dir and path else None
+    found = run_marker.read(run_dir) if run_dir and path else None
     if found is None or not found.log_dir:
         return path, []
     try:

@@ -12,13 +12,13 @@ from contextlib import closing, contextmanager, suppress
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
-from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
-from otp.client.origin import PYTHON_VERSION, Origin
-from otp.core import marker
+from otp.client.projects import project
+from otp.client.projects.origin import PYTHON_VERSION, Origin
 from otp.core.errors import OtpError
-from otp.core.release import CodeError, is_within
+from otp.core.node_files import run_marker
+from otp.core.protocol.release import CodeError, is_within
 from otp.core.requests import Declared, GetDeclared
 from otp.core.system.typed_paths import absolute
 
@@ -55,7 +55,7 @@ def as_node_names(control: ControlConnection, file: str) -> str:
     Without the link in its name, `../data` in the file would be another folder. So this raises
     OtpError for the file of another release, which would start durable children without their data.
     """
-    mark = marker.read(control.run_dir)
+    mark = run_marker.read(control.run_dir)
     if mark is None or not os.path.exists(file):
         return file
     if absolute(file) == mark.file:

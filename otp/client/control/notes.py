@@ -13,8 +13,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from otp.client.control_connection import ControlConnection
-from otp.client.origin import OTP_VERSION, Origin
-from otp.client.upgradable import RESTART, USE_UPGRADE, obstacle, version_order
+from otp.client.projects.origin import OTP_VERSION, Origin
+from otp.client.starting.upgradable import RESTART, USE_UPGRADE, obstacle, version_order
 from otp.core.requests import Condition, Declared, ProcessInfo
 from otp.core.states import exit_kind, state_name
 from otp.core.system.safe_paths import open_regular

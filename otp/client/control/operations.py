@@ -15,9 +15,9 @@ from otp.client.control.node_code import as_node_names, usable_origin
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.reload import check_project, code_notes, compare, reload
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import cluster_of, option_notes
-from otp.core import marker
+from otp.client.starting.fixed_options import cluster_of, option_notes
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.core.requests import ChildNews, Declared
 from otp.core.tree import WireSupervisor
 from otp.spec import facts
@@ -67,7 +67,7 @@ def restart(
 
 def file_of(run_dir: str) -> str:
     """Returns the file that a node was started from. Raises OtpError if there is none."""
-    mark = marker.read(run_dir)
+    mark = run_marker.read(run_dir)
     if mark is None or not mark.file:
         raise OtpError("this node was not started from a file; pass a tree or a file to `reload`")
     return mark.file

@@ -18,20 +18,20 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
 from otp.client.finding import own_run_dir
-from otp.client.origin import Origin
-from otp.core import marker
+from otp.client.projects import project
+from otp.client.projects.origin import Origin
 from otp.core.errors import OtpError, Undecodable
-from otp.core.marker import Marker
-from otp.core.release import is_within
+from otp.core.node_files import run_marker
+from otp.core.node_files.run_marker import Marker
+from otp.core.protocol.release import is_within
 from otp.core.requests import Declared, GetDeclared
 from otp.core.system.typed_paths import absolute
 
 if TYPE_CHECKING:
-    from otp.client.literal_tree import LiteralTree
+    from otp.client.projects.tree_identity import LiteralTree
 
 USUAL_LINK = "current"
 _ADVICE = (
@@ -61,7 +61,7 @@ class _Mismatch(msgspec.Struct, frozen=True):
 
 def project_file(run_dir: str) -> str:
     """Returns the tree file of this folder's project, to compare with a node. It may be ""."""
-    mark = marker.read(run_dir)
+    mark = run_marker.read(run_dir)
     node_file = mark.file if mark else ""
     try:
         here = absolute()
@@ -98,7 +98,7 @@ def check_node(run_dir: str, access: Access, files: Sequence[str], release: str 
     `release` is the folder of a deploy. Unless `access` is "read", raises WrongNode, or another
     OtpError if the node does not answer.
     """
-    mark = marker.read(run_dir)
+    mark = run_marker.read(run_dir)
     if mark is None or mark.exited_at:
         return ""
     if own_run_dir(None) == run_dir:
@@ -156,15 +156,15 @@ def _mismatch(run_dir: str, mark: Marker, files: Sequence[str], seconds: float) 
 
 def _has_root(file: str, root: str, node_file: str) -> bool:
     """Whether a file may describe the tree of a node that runs `node_file` with this `root`."""
-    from otp.client import literal_tree  # only here, since YAML is slow to import
+    from otp.client.projects import tree_identity  # only here, since YAML is slow to import
 
-    roots = {tree.id for tree in literal_tree.read(file)}
+    roots = {tree.id for tree in tree_identity.read(file)}
     if not roots:
         return True  # a broken file may be the very reason why its own node is down
     if root in roots:
         return True
     # An id with a variable is unknown. In a copy, the node's own file has such an id too.
-    return "" in roots and any(not tree.id for tree in literal_tree.read(node_file))
+    return "" in roots and any(not tree.id for tree in tree_identity.read(node_file))
 
 
 def require_own_link(
@@ -188,7 +188,7 @@ def require_own_link(
 
     declared: Declared = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX)
     origin = Origin.of(declared.fixed)
-    mark = marker.read(control.run_dir)
+    mark = run_marker.read(control.run_dir)
     if origin is None or not origin.release or mark is None:
         return []  # the deploy refuses a node without a link
     if any(project.is_same(origin.release, tree.release) for tree in trees):
@@ -226,9 +226,9 @@ def _deployed_trees(file: str) -> list[LiteralTree]:
 
 
 def _read(file: str) -> list[LiteralTree]:
-    from otp.client import literal_tree  # only here, since YAML is slow to import
+    from otp.client.projects import tree_identity  # only here, since YAML is slow to import
 
-    return literal_tree.read(file) or [literal_tree.LiteralTree()]
+    return tree_identity.read(file) or [tree_identity.LiteralTree()]
 
 
 def _trees_with_links(file: str) -> list[LiteralTree]:

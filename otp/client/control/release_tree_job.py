@@ -19,11 +19,12 @@ from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
 from otp.client.control.singletons import encode_for
 from otp.client.control.variables import Variables
-from otp.client.fixed_options import option_notes
-from otp.client.origin import Origin
-from otp.core import importer, pickling
+from otp.client.projects.origin import Origin
+from otp.client.starting.fixed_options import option_notes
+from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError
-from otp.core.release import Code, is_within, moved
+from otp.core.imports import importer
+from otp.core.protocol.release import Code, is_within, moved
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec import check_process, facts, import_order, next_release

@@ -38,7 +38,7 @@ from otp.client.control.singletons import (
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import cluster_of
+from otp.client.starting.fixed_options import cluster_of
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
 from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded

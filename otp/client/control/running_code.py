@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.core.errors import Undecodable
-from otp.core.release import NOT_COMPARED, UNSAVED
+from otp.core.protocol.release import NOT_COMPARED, UNSAVED
 from otp.core.requests import GetDeclared, GetReleases, ProcessInfo, ReleaseInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 

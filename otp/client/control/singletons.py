@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from otp.client.control.production import marked_like
-from otp.client.fixed_options import cluster_of
+from otp.client.starting.fixed_options import cluster_of
 from otp.core.errors import Problem, SpecError
 from otp.core.requests import Declared, ProcessInfo
 from otp.core.states import state_name

@@ -17,9 +17,9 @@ from otp.client.control.selection import Selection, find_all
 from otp.client.control.tree_file import tree_conditions
 from otp.client.control.updates import including, list_updates
 from otp.client.control_connection import ControlConnection
-from otp.core import marker
 from otp.core.errors import OtpError, Undecodable
 from otp.core.jobs import JobsView
+from otp.core.node_files import run_marker
 from otp.core.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
@@ -182,7 +182,7 @@ def _file_conditions(
     is_whole: bool,
 ) -> Iterator[Condition]:
     """Compares the node with its tree file. If no child is named, also with env files and otp."""
-    mark = marker.read(control.run_dir) if control.run_dir else None
+    mark = run_marker.read(control.run_dir) if control.run_dir else None
     if mark is None:
         return
     file = mark.file

@@ -12,10 +12,10 @@ from contextlib import suppress
 from otp.client.control.node_code import node_environ
 from otp.client.control.production import marked_like, production_notes
 from otp.client.control_connection import ControlConnection
-from otp.client.origin import OTP_VERSION, Origin
-from otp.core import importer
+from otp.client.projects.origin import OTP_VERSION, Origin
 from otp.core.errors import OtpError, SpecError
-from otp.core.release import CodeError, is_within, moved
+from otp.core.imports import importer
+from otp.core.protocol.release import CodeError, is_within, moved
 from otp.core.requests import Condition, Declared
 from otp.core.system.safe_paths import NO_BLOCK
 from otp.core.text import without_urls
@@ -40,7 +40,8 @@ def tree_conditions(
         environ = importer.without_python_path(origin.before_imports(node_environ(control)))
     except CodeError:  # with other variables, the result would mean nothing
         return
-    from otp.client.fixed_options import option_notes  # only now: health checks must start fast
+    # Only now, since health checks must start fast.
+    from otp.client.starting.fixed_options import option_notes
     from otp.spec.loader import load_with_files
 
     try:
@@ -92,7 +93,7 @@ def differs(declared: Declared, tree: Supervisor) -> bool:
 
     from otp.client.control.reload import align, spelled_like
     from otp.client.control.run_options import RunOptions
-    from otp.client.fixed_options import cluster_of
+    from otp.client.starting.fixed_options import cluster_of
     from otp.spec import encode
     from otp.spec.diff import merged, plan
     from otp.spec.replicas import expanded

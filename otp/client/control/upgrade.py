@@ -7,7 +7,7 @@ from contextlib import closing
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection, NoReplyInTime
-from otp.client.upgradable import RESTART, USE_UPGRADE, obstacle
+from otp.client.starting.upgradable import RESTART, USE_UPGRADE, obstacle
 from otp.core.errors import Disconnected, NotRunning, OtpError
 from otp.core.requests import AwaitUpgrade, Declared, Upgrade, UpgradeRefusal, UpgradeResult
 

@@ -12,8 +12,8 @@ from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, UpdateDisplay, 
 from otp.client.control.status import call_stats, certificates_of, conditions_of, jobs_of
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
-from otp.core import marker
 from otp.core.errors import Undecodable
+from otp.core.node_files import run_marker
 from otp.core.paths import is_within
 from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
 from otp.core.states import pids_of
@@ -120,7 +120,7 @@ def _updates(control: ControlConnection) -> tuple[UpdateDisplay, ...]:
 
 def last_lines(run_dir: str, path: str) -> list[str]:
     """The last log lines of a path and all below it; its reports if the node has no log files."""
-    found = marker.read(run_dir)
+    found = run_marker.read(run_dir)
     if found is None or not found.log_dir:
         return _reports(run_dir, path)
     files = log_files.latest_logs(found.log_dir, path, FILES_MAX)
@@ -135,7 +135,7 @@ def last_lines(run_dir: str, path: str) -> list[str]:
 
 def last_error(run_dir: str, path: str) -> str:
     """The last line that a child wrote before its last exit; "" if the node has no log files."""
-    found = marker.read(run_dir)
+    found = run_marker.read(run_dir)
     return log_files.last_error(found.log_dir, path) if found and found.log_dir else ""
 
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from otp.core.containment import OUT_OF_RESOURCES
+from otp.core.loop.containment import OUT_OF_RESOURCES
 
 PATIENCE_SECONDS = 1.0
 """How long an event loop waits for a small write, once for each stall."""

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from otp.core import codec
-from otp.core.frames import CALL, MSGPACK
-from otp.core.importer import is_actor
+from otp.core.imports.importer import is_actor
 from otp.core.messages import parse_via
+from otp.core.protocol.frames import CALL, MSGPACK
 from otp.durable.checks.fingerprint import field_names_of
 from otp.durable.classes.nested import Differences
 from otp.durable.classes.state import Loaded

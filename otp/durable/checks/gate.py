@@ -15,9 +15,10 @@ import msgspec
 
 from otp.client.client import Client
 from otp.client.run_dir import socket_in
-from otp.core import importer, pickling
+from otp.core import pickling
 from otp.core.errors import OtpError
-from otp.core.release import CallsCheck, DataCheck, Verdict
+from otp.core.imports import importer
+from otp.core.protocol.release import CallsCheck, DataCheck, Verdict
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.checks.checking import ReceiverCheck

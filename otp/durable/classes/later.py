@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 from otp.core import codec
 from otp.core.errors import Undecodable
-from otp.core.frames import MSGPACK
-from otp.core.importer import is_actor, is_durable
+from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import Address, Request, wire_address
+from otp.core.protocol.frames import MSGPACK
 from otp.worker.gen_server import GenServer
 from otp.worker.handles import SavedInvocation, address_of
 from otp.worker.methods import methods_of

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from otp.core import codec
 from otp.core.errors import CallTimeout, HookFailed
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable.rows import Later
 
 

@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from otp.core.frames import Failure
 from otp.core.messages import Reason
+from otp.core.protocol.frames import Failure
 from otp.durable.rows import Answer, Answered, Later, Remembered, Session, State
 from otp.durable.state.table import Table
 

@@ -25,7 +25,7 @@ from itertools import islice
 from math import gcd
 from typing import NamedTuple, TypeGuard
 
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable.rows import NEVER, Answer, Remembered, UserRow, shard_of
 
 RECEIPT_KEY = "otp.receipt"

@@ -19,12 +19,12 @@ import struct
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING
 
-from otp.core.node_names import NodeNames
-from otp.core.reactor import Reactor, Timer
-from otp.core.transport import FRAME_BYTES_MAX, FrameSocket, ProtocolError
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.network.certificate_names import NodeNames
+from otp.core.network.transport import FRAME_BYTES_MAX, FrameSocket, ProtocolError
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
-    from otp.core.tls import Tls, TlsHandshake
+    from otp.core.network.node_tls import Tls, TlsHandshake
 
 HANDSHAKE_SECONDS_MAX = 2.0
 """Time for each step of a handshake, after which the connection is closed. A distant node needs up

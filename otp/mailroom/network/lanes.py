@@ -15,7 +15,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from otp.core.codec import decode_envelope, decode_failure, encode, encode_frame
-from otp.core.frames import (
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.messages import node_of
+from otp.core.network.transport import FrameSocket, ProtocolError
+from otp.core.protocol.frames import (
     ERROR,
     HELLO,
     LANE,
@@ -27,13 +30,10 @@ from otp.core.frames import (
     LaneReceived,
     MailroomConfig,
 )
-from otp.core.messages import node_of
-from otp.core.reactor import Reactor, Timer
-from otp.core.transport import FrameSocket, ProtocolError
 from otp.mailroom.network.peers import OutgoingConnection
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
-    from otp.core.tls import Tls
+    from otp.core.network.node_tls import Tls
 
 RELAY_BYTES_MAX = 256 * 1024
 """Bytes that wait for a slow reader. Beyond it the relay stops reading from the other side."""

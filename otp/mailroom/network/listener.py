@@ -6,14 +6,14 @@ import socket
 from collections.abc import Callable, Iterator, Sized
 from typing import TYPE_CHECKING, Any
 
-from otp.core.node_names import NodeNames
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket, accept_connections, is_same_user
+from otp.core.loop.reactor import Reactor
+from otp.core.network.certificate_names import NodeNames
+from otp.core.network.transport import FrameSocket, accept_connections, is_same_user
 from otp.mailroom.network.handshake import ConnectionHandshake
 from otp.mailroom.network.peers import set_tcp_options
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
-    from otp.core.tls import Tls
+    from otp.core.network.node_tls import Tls
 
 HANDSHAKES_MAX = 64
 """Handshakes at a time. One more closes the connection whose handshake started first."""

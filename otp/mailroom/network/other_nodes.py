@@ -17,7 +17,9 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from otp.core.codec import encode
-from otp.core.frames import (
+from otp.core.loop.reactor import Reactor
+from otp.core.messages import node_of
+from otp.core.protocol.frames import (
     HEARTBEAT,
     Envelope,
     MailroomAlive,
@@ -25,15 +27,13 @@ from otp.core.frames import (
     NodeConnected,
     NodeDisconnected,
 )
-from otp.core.messages import node_of
-from otp.core.reactor import Reactor
 from otp.core.text import is_id, is_token
 from otp.mailroom.endpoint import Endpoint, Outbox
 from otp.mailroom.network.peers import Peer, fallbacks_for, join_host_port
 from otp.mailroom.network.silence import CHECKS, SilenceDetector, can_be_cut, traffic_of
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
-    from otp.core.tls import Tls
+    from otp.core.network.node_tls import Tls
 
 PEERS_MAX = 1_024
 """Known nodes. Further nodes can connect, but messages to them fail."""

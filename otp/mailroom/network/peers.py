@@ -16,16 +16,16 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from otp.core.codec import decode_envelope, encode_frame
-from otp.core.frames import CALL, HELLO, Envelope, MailroomConfig
-from otp.core.reactor import Reactor, Timer
-from otp.core.tcp import Connected, Connecting
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.network.tcp import Connected, Connecting
+from otp.core.network.transport import FrameSocket, ProtocolError
+from otp.core.protocol.frames import CALL, HELLO, Envelope, MailroomConfig
 from otp.core.text import is_id, split_host_port
-from otp.core.transport import FrameSocket, ProtocolError
 from otp.mailroom.endpoint import Endpoint
 from otp.mailroom.network.handshake import HANDSHAKE_SECONDS_MAX, TIMED_OUT, ConnectionHandshake
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
-    from otp.core.tls import Tls
+    from otp.core.network.node_tls import Tls
 
 LOOKUPS_MAX = 32
 """DNS lookups at a time. Further ones fail at once."""

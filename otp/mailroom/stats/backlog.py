@@ -6,7 +6,7 @@ some casts, and again while the mailbox stays long. A worker that only gets call
 
 from __future__ import annotations
 
-from otp.core.frames import CAST, SYSTEM, Envelope
+from otp.core.protocol.frames import CAST, SYSTEM, Envelope
 from otp.mailroom.endpoint import QUEUE_BYTES_MAX, Endpoint
 from otp.mailroom.stats.symptoms import QueueTrend
 

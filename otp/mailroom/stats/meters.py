@@ -15,9 +15,9 @@ import msgspec
 
 from otp.core import phrases
 from otp.core.codec import decode_failure
-from otp.core.frames import BACKLOG, CALL, SYSTEM, Envelope
 from otp.core.large import WEIGHT_DIVISOR
 from otp.core.messages import node_of
+from otp.core.protocol.frames import BACKLOG, CALL, SYSTEM, Envelope
 from otp.core.requests import CALL_BUCKETS, CallStats
 from otp.mailroom.endpoint import CallKey, Endpoint, call_deadline, has_timed_out
 from otp.mailroom.stats.backlog import Backlog

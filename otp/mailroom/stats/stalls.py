@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import ceil
 
-from otp.core.frames import STALLED, SYSTEM, Envelope
+from otp.core.protocol.frames import STALLED, SYSTEM, Envelope
 from otp.mailroom.endpoint import CallKey, Endpoint
 
 OWED_MAX = 100

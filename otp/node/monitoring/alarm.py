@@ -12,9 +12,9 @@ from contextlib import suppress
 
 import msgspec
 
-from otp.core.importer import without_python_path
+from otp.core.imports.importer import without_python_path
+from otp.core.loop.reactor import Reactor, Timer
 from otp.core.messages import AUTO_SHUTDOWN
-from otp.core.reactor import Reactor, Timer
 from otp.core.reports import BACKOFF, EssentialEnded, GaveUp, Report, RestartDelayed
 from otp.core.system.linux import spawn
 

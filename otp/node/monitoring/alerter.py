@@ -17,10 +17,10 @@ from contextlib import suppress
 
 import msgspec
 
-from otp.core.alerts import FAILED_ALERT, MESSAGE_BYTES_MAX, AlertTask
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.frames import NodeConfig
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.protocol.alert_tasks import FAILED_ALERT, MESSAGE_BYTES_MAX, AlertTask
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import AlertRound, Condition
 from otp.core.system.frozen import python_command
 from otp.core.system.linux import spawn_session

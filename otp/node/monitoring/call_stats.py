@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from otp.core.containment import Contained
-from otp.core.frames import Control, ReadMeters
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.containment import Contained
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.protocol.frames import Control, ReadMeters
 from otp.core.requests import CallStats
 from otp.supervisor.calls import Respond
 from otp.supervisor.spawner import ChildProcess

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import SeeData
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.state_file import StateFile

@@ -14,17 +14,17 @@ from collections.abc import Callable
 import msgspec
 
 from otp.core import phrases
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.containment import Contained, contained_calls
-from otp.core.frames import (
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.containment import Contained, contained_calls
+from otp.core.loop.reactor import Reactor, Timer
+from otp.core.messages import Reason
+from otp.core.protocol.frames import (
     FromForkServer,
     ImportBegan,
     ImportFailed,
     PreloadFailed,
     ZygoteRestarted,
 )
-from otp.core.messages import Reason
-from otp.core.reactor import Reactor, Timer
 from otp.core.system import interpreter_check
 from otp.core.tree import WireChild
 from otp.releases.table import Release

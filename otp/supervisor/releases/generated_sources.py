@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
-from otp.core.containment import contained
-from otp.core.reactor import Reactor, Timer
+from otp.core.loop.containment import contained
+from otp.core.loop.reactor import Reactor, Timer
 from otp.core.tree import WireSupervisor
 from otp.releases import save
 from otp.releases.table import Release

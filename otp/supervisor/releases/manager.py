@@ -12,11 +12,12 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from otp.core import import_limit, importer, pickling
-from otp.core.containment import Contained, contained
-from otp.core.frames import ImportFailed, NodeConfig
-from otp.core.reactor import Descriptor, Reactor
-from otp.core.release import NOT_COMPARED, Code, CodeError, moved
+from otp.core import pickling
+from otp.core.imports import import_limit, importer
+from otp.core.loop.containment import Contained, contained
+from otp.core.loop.reactor import Descriptor, Reactor
+from otp.core.protocol.frames import ImportFailed, NodeConfig
+from otp.core.protocol.release import NOT_COMPARED, Code, CodeError, moved
 from otp.core.system import forked_programs
 from otp.core.system.folder_writes import patiently
 from otp.core.tree import WireChild, WireSupervisor, walk
@@ -393,7 +394,8 @@ class ReleaseManager:
         for spec in _leaves(tree):
             if spec.env_file is not None:
                 paths.update(code.placed(file.path) for file in spec.env_file.files)
-        origin = json.loads(self._config.fixed.get("origin", "{}"))  # see `otp.client.origin`
+        # See `otp.client.projects.origin`.
+        origin = json.loads(self._config.fixed.get("origin", "{}"))
         if origin.get("source") and not origin["is_python"]:
             file = os.path.normpath(os.path.join(origin["cwd"], origin["source"]))
             paths |= inputs.tree_files(code.placed(moved(file, origin["first"], code.folder)))

@@ -18,7 +18,8 @@ from ballot.election.messages import (
     ValidateElection,
 )
 from ballot.election.state import Election
-from otp.core import codec, frames
+from otp.core import codec
+from otp.core.protocol import frames
 from otp.replication import messages
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, entry_after

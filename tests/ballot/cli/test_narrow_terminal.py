@@ -106,4 +106,4 @@ def test_a_piped_command_imports_nothing_for_terminals(call: str, tmp_path: Path
     )
 
     assert "ballot.cli.command_line" in done.stderr
-    assert "otp.core.terminal" not in done.stderr
+    assert "otp.core.system.terminal" not in done.stderr

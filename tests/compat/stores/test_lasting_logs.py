@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.client.lasting_logs import default_folder
+from otp.client.projects.production_logs import default_folder
 from otp.spec.tree import NodeOptions
 from tests.compat.releases import archives
 from tests.compat.stores.lasting_logs import OLD_LINE, log_and_stop

@@ -15,7 +15,7 @@ class Planted(Exception):
 
 
 def install(folder):
-    from otp.core import containment
+    from otp.core.loop import containment
 
     seen = set()
     hits = []

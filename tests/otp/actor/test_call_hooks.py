@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.core.frames import MSGPACK
+from otp.core.protocol.frames import MSGPACK
 from otp.testing import eventually
 from otp.worker.hooks.call_hooks import active_hooks, headers_for
 from otp.worker.hooks.headers import HEADERS_BYTES_MAX

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.core.frames import MSGPACK
+from otp.core.protocol.frames import MSGPACK
 from otp.durable.runner import digest
 from otp.testing import eventually
 from otp.worker.methods import load_call, methods_of

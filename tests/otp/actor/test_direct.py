@@ -9,7 +9,7 @@ import threading
 import pytest
 
 import otp
-from otp.core.direct import CALL_BYTES_MAX
+from otp.core.protocol.direct_calls import CALL_BYTES_MAX
 from otp.telemetry import health
 from otp.testing import eventually
 from otp.worker.lanes import DIRECT_LANES_MAX

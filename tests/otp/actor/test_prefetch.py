@@ -9,8 +9,8 @@ import pytest
 import otp
 from otp.actor.prefetch import BATCH_BYTES_MAX, LINGER_SECONDS
 from otp.core import codec
-from otp.core.frames import CALL, MSGPACK, PICKLE, Envelope
 from otp.core.messages import NEXT
+from otp.core.protocol.frames import CALL, MSGPACK, PICKLE, Envelope
 from otp.mailroom.stream_reads import is_read
 from otp.testing import eventually
 from otp.worker.streams import load_batch, step_body

@@ -7,9 +7,9 @@ import pytest
 import otp
 import otp.sys
 from otp.client.client import Client
-from otp.core import short_path
-from otp.core.frames import TRUSTED
-from otp.core.singleton_addresses import SingletonAddresses
+from otp.core.protocol import short_path
+from otp.core.protocol.frames import TRUSTED
+from otp.core.protocol.singleton_addresses import SingletonAddresses
 from otp.testing import eventually
 from otp.worker.handles import Invocation, SavedInvocation
 from otp.worker.methods import methods_of

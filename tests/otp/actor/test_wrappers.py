@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.core.frames import MSGPACK
+from otp.core.protocol.frames import MSGPACK
 from otp.worker.methods import load_call, methods_of
 from tests.otp.actor.decorated_actors import caches, supplies_first, supplies_keyword
 

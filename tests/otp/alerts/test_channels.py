@@ -3,7 +3,7 @@
 import pytest
 
 from otp.alerts.channels import Command, ping
-from otp.core.importer import with_python_path
+from otp.core.imports.importer import with_python_path
 from otp.core.tree import AlertConfig
 from tests.otp.alerts.monitor import SECRET
 

@@ -5,7 +5,7 @@ import pickle
 import pytest
 
 import otp
-from otp.client.fixed_options import fixed_options, option_notes
+from otp.client.starting.fixed_options import fixed_options, option_notes
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
 from otp.spec.encode import alert_config

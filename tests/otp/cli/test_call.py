@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 import otp
 from otp.cli.call import parse_request
 from otp.core.codec import describe, dump
-from otp.core.frames import MSGPACK, SYSTEM
+from otp.core.protocol.frames import MSGPACK, SYSTEM
 from otp.testing import Start, eventually
 from otp.worker import sys as otp_sys
 from tests.otp import programs

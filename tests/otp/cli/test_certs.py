@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from otp.cli.main import main
-from otp.core.tls import checked_chain, read_tls_files
+from otp.core.network.node_tls import checked_chain, read_tls_files
 
 
 def test_missing_cryptography_package(

@@ -54,7 +54,7 @@ FAILING = {
     "certs": "--an-option-that-it-does-not-have",
 }
 """The arguments of a call that fails with a long message, for each command."""
-FOR_TERMINALS = ("otp.core.terminal", "otp.cli.tables", "otp.cli.failure")
+FOR_TERMINALS = ("otp.core.system.terminal", "otp.cli.tables", "otp.cli.failure")
 
 
 def commands() -> list[str]:

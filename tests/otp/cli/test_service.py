@@ -20,8 +20,8 @@ import pytest
 
 import otp
 from otp.cli.service import programs, systemd_variables
-from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
-from otp.client.volumes import mount_unit, used_paths
+from otp.client.service.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
+from otp.client.service.volumes import mount_unit, used_paths
 from tests.otp.programs import SECONDS_MAX, Command
 from tests.support.forks import forks_with_threads
 from tests.support.systemd_units import verify_unit
@@ -37,7 +37,7 @@ GENERATOR = Path("/usr/lib/systemd/user-environment-generators/30-systemd-enviro
 @pytest.fixture(autouse=True)
 def no_volumes(monkeypatch: pytest.MonkeyPatch) -> None:
     """The command lists volumes, and those of this machine must not matter."""
-    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [])
+    monkeypatch.setattr("otp.client.service.volumes.MOUNT_TABLES", [])
 
 
 @pytest.fixture
@@ -313,7 +313,7 @@ def test_a_unit_waits_for_its_volumes(
     otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "fstab").write_text("a /mnt/my\\040disk nfs nofail\nb /mnt/unused ext4 rw\n")
-    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
+    monkeypatch.setattr("otp.client.service.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
     monkeypatch.setenv("LOGS", "/of/shell")
     (tmp_path / "env").write_text("LOGS=/of/service\n")
     (tmp_path / "link").symlink_to("/mnt/my disk/5%")
@@ -335,7 +335,7 @@ def install_with_volumes(otp_main: Command, tmp_path: Path, monkeypatch: pytest.
         f"a /mnt/my-nas nfs noauto\nb /mnt/data ext4 nofail\nc {tmp_path} ext4 rw\n"
         "d /mnt/my-nas/old nfs rw\n"
     )
-    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
+    monkeypatch.setattr("otp.client.service.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
     (tmp_path / "backups").symlink_to("/mnt/my-nas/old/backups")
     children = "{id: a, command: [sh], cwd: /mnt/data/a}, {id: b, command: [sh], cwd: backups}"
     (tmp_path / "tree.yaml").write_text(f"id: shop\nchildren: [{children}]")
@@ -409,7 +409,7 @@ def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_p
 def test_sudo_imports_as_the_user_of_the_service(
     otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
 ) -> None:
-    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    monkeypatch.setattr("otp.client.service.systemd_unit.SYSTEM_FOLDER", tmp_path)
     monkeypatch.setenv("SUDO_USER", "nobody")
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         shutil.chown(folder, "nobody")
@@ -473,7 +473,7 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     """A package in the working directory, which is installed with sudo for the user nobody."""
     if os.getuid() != 0:
         pytest.skip("needs root")
-    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    monkeypatch.setattr("otp.client.service.systemd_unit.SYSTEM_FOLDER", tmp_path)
     monkeypatch.setenv("SUDO_USER", "nobody")
     monkeypatch.delattr(os, "memfd_create", raising=False)  # as in conda's Python
     # These load after the switch of user otherwise, and this Python may be in root's home.

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.client.control import notes
-from otp.client.origin import Origin
+from otp.client.projects.origin import Origin
 from otp.client.run_dir import running
 from otp.core.requests import Declared, ProcessInfo
 from otp.core.tree import WireSupervisor

@@ -21,7 +21,7 @@ from otp.client.control import view
 from otp.cluster import status
 from otp.core.jobs import JobInfo, JobsView
 from otp.core.requests import GetJobs, ProcessInfo
-from otp.core.terminal import width_of
+from otp.core.system.terminal import width_of
 from tests.support.terminal import terminal
 
 NOW = 1_000_000.0

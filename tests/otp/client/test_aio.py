@@ -17,8 +17,8 @@ import pytest
 import otp
 from otp.client import aio, async_client, start
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import HELLO, Envelope
-from otp.core.transport import FrameSocket, with_length
+from otp.core.network.transport import FrameSocket, with_length
+from otp.core.protocol.frames import HELLO, Envelope
 from otp.testing import eventually
 from tests.otp import programs
 from tests.otp.counters import Add, Answer, Counter, Wait

@@ -17,10 +17,10 @@ import pytest
 import otp
 from otp.client.aio import _in_thread
 from otp.client.aio_tasks import AsyncTasks
-from otp.client.report_logging import LogThread
+from otp.client.starting.report_logging import LogThread
 from otp.core.codec import encode
-from otp.core.frames import INFO, Envelope
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import INFO, Envelope
 from otp.core.tree import DashboardConfig
 from otp.testing import Wire, eventually
 from tests.otp.programs import SECONDS_MAX, run_python

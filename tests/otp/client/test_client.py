@@ -22,9 +22,19 @@ from otp.client.run_dir import socket_in
 from otp.core import codec
 from otp.core.codec import decode_envelope, dump_reply, encode, to_failure
 from otp.core.errors import CallTimeout, Disconnected, NotRunning, Overloaded, ServerDown
-from otp.core.frames import CALL, CAST, ERROR, HELLO, INFO, MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import KILLED
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import (
+    CALL,
+    CAST,
+    ERROR,
+    HELLO,
+    INFO,
+    MSGPACK,
+    REPLY,
+    Envelope,
+    Failure,
+)
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX
 

@@ -21,7 +21,7 @@ from tests.otp.programs import SECONDS_MAX
 from tests.support.shared_node import Grow
 from tests.system.messages.task_workers import square, waits
 
-FILES = ("otp/client/client.py", "otp/client/node.py", "otp/core/transport.py")
+FILES = ("otp/client/client.py", "otp/client/node.py", "otp/core/network/transport.py")
 
 
 class Interrupt(Exception):

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.client import lasting_logs, project, systemd_unit
+from otp.client.projects import production_logs, project
+from otp.client.service import systemd_unit
 from otp.client.start import make_config
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, is_one_line, run_otp
 
@@ -55,7 +56,7 @@ def ran(file, text="hi", **options):
     folder.mkdir(exist_ok=True)
     line = {"at": 1, "node": config.name, "path": "shop/web", "stream": "stdout", "line": text}
     (folder / "shop@web.log").write_text(json.dumps(line) + "\n")
-    marker.remove(config.run_dir)
+    run_marker.remove(config.run_dir)
     return folder
 
 
@@ -82,7 +83,7 @@ def test_logs_outlast_a_stop_and_still_reach_stdout(tmp_path, logs_in, otp_main)
 @pytest.mark.long
 def test_two_running_nodes_of_one_tree_have_their_own_folders(tmp_path, otp_start):
     tree = otp.load(tree_in(tmp_path))
-    files = {Path(marker.read(otp_start(tree).run_dir).log_dir, "shop@web.log") for _ in "ab"}
+    files = {Path(run_marker.read(otp_start(tree).run_dir).log_dir, "shop@web.log") for _ in "ab"}
     assert len(files) == 2
     eventually(lambda: all(file.exists() for file in files), within=SECONDS_MAX)
 
@@ -91,7 +92,7 @@ def test_a_starting_node_keeps_others_out(tmp_path):
     file = tree_in(tmp_path)
     first = configure(file, run_dir=f"{os.environ['OTP_RUNS_DIR']}-own")
     assert str(ran(file)) == f"{first.logs.folder}@2"
-    marker.remove(first.run_dir)
+    run_marker.remove(first.run_dir)
     assert str(ran(file)) == first.logs.folder
 
 
@@ -127,7 +128,7 @@ def test_the_node_of_another_copy_does_not_hide_the_logs(tmp_path, logs_in):
     a, b = tree_in(tmp_path / "a"), tree_in(tmp_path / "b")
     ran(a, "of a")
     ran(b, "of b")
-    marker.record_exit(configure(b).run_dir, "it gave up", ())
+    run_marker.record_exit(configure(b).run_dir, "it gave up", ())
     assert logs_in(a.parent).stdout == "web | of a\n"
     assert "it gave up" in logs_in(b.parent).stderr
 
@@ -195,7 +196,7 @@ def test_logs_are_found_although_the_tree_does_not_load(tmp_path, logs_in, node)
 
 @pytest.mark.parametrize("logs", ["{files: 0}", "{output: inherit}"])
 def test_a_node_without_log_files_needs_no_folder(tmp_path, home, logs):
-    marker.remove(configure(tree_in(tmp_path, f"{{logs: {logs}}}")).run_dir)
+    run_marker.remove(configure(tree_in(tmp_path, f"{{logs: {logs}}}")).run_dir)
     assert not (home / "logs").exists()
 
 
@@ -218,7 +219,7 @@ def test_a_full_disk_does_not_prevent_a_restart(tmp_path, monkeypatch):
 
     file = tree_in(tmp_path)
     folder = ran(file)
-    monkeypatch.setattr(lasting_logs, "write_file", full)
+    monkeypatch.setattr(production_logs, "write_file", full)
     assert ran(file) == folder
 
 

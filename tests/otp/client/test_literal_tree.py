@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.client.literal_tree import LiteralTree, read
+from otp.client.projects.tree_identity import LiteralTree, read
 from otp.spec.yaml_nodes import FILE_BYTES_MAX
 
 SHOP = LiteralTree("shop")

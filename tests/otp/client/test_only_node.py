@@ -13,12 +13,13 @@ import pytest
 import otp
 import otp.aio
 from otp.cli import command
-from otp.client import project, run_dir
+from otp.client import run_dir
 from otp.client.control.own_releases import is_release_of
-from otp.client.literal_tree import LiteralTree
-from otp.client.only_node import OnlyNode, Verdict, judge
-from otp.core import marker
+from otp.client.projects import project
+from otp.client.projects.only_node import OnlyNode, Verdict, judge
+from otp.client.projects.tree_identity import LiteralTree
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.spec.tree import NodeOptions
 from tests.support.errors import raises
 
@@ -64,7 +65,7 @@ def test_the_decision(
 @pytest.fixture(autouse=True)
 def markers(home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     def runs(folder: str) -> bool:
-        found = marker.read(folder)
+        found = run_marker.read(folder)
         return found is not None and not found.exited_at
 
     monkeypatch.setattr(run_dir, "is_running", runs)
@@ -72,7 +73,7 @@ def markers(home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     monkeypatch.chdir(tmp_path)
     yield
     for path, _, _ in [*run_dir.run_dirs()]:
-        marker.remove(path)
+        run_marker.remove(path)
 
 
 def write(path: str, text: str) -> str:
@@ -152,8 +153,8 @@ def test_a_link_may_lead_into_the_project_or_out_of_it(link: str, target: str) -
 )
 def test_the_refusal_says_that_the_own_node_has_died(name: str, path: str) -> None:
     write("shop", SHOP)
-    marker.record_exit(node(name, path and write(path, SHOP)), "it gave up", [])
-    marker.record_exit(node("wiki", write("wiki", "id: wiki")), "it was killed", [])
+    run_marker.record_exit(node(name, path and write(path, SHOP)), "it gave up", [])
+    run_marker.record_exit(node("wiki", write("wiki", "id: wiki")), "it was killed", [])
     node("blog", write("blog", BLOG))
     os.chdir("shop")
 

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from otp.client import project, run_dir
-from otp.core import marker
+from otp.client import run_dir
+from otp.client.projects import project
 from otp.core.errors import OtpError
+from otp.core.node_files import run_marker
 from otp.core.text import is_id
 from otp.spec.tree import NodeOptions
 from tests.support.errors import raises
@@ -31,11 +32,11 @@ def enter(home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     monkeypatch.setattr(run_dir, "is_running", runs)
     yield create
     for path, _, _ in [*run_dir.run_dirs()]:
-        marker.remove(path)
+        run_marker.remove(path)
 
 
 def runs(folder: str) -> bool:
-    found = marker.read(folder)
+    found = run_marker.read(folder)
     return found is not None and not found.exited_at
 
 
@@ -100,7 +101,7 @@ def test_the_only_node_counts_as_long_as_no_other_project_owns_it(
     enter("b")
     with pytest.raises(OtpError, match="2 nodes are running"):
         project.choose_unnamed()
-    marker.remove(by_file)
+    run_marker.remove(by_file)
     os.chdir(tmp_path)
     assert project.choose_unnamed().run_dir == of_project
 
@@ -111,7 +112,7 @@ def test_a_project_keeps_its_node_without_the_file_and_after_an_exit(enter: Ente
     os.unlink(file)
     assert project.choose_unnamed().run_dir == own
     enter("a")
-    marker.record_exit(own, "it gave up", [])
+    run_marker.record_exit(own, "it gave up", [])
     assert project.choose_unnamed().run_dir == own
 
 

@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 
 import otp
-from otp.client import report_logging
+from otp.client.starting import report_logging
 from otp.core import messages as m
 from otp.core.codec import encode
-from otp.core.frames import INFO, MSGPACK, Envelope
 from otp.core.messages import AUTO_SHUTDOWN
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import INFO, MSGPACK, Envelope
 from otp.core.reports import (
     ChildExited,
     ChildStarted,
@@ -29,7 +30,6 @@ from otp.core.reports import (
     Report,
     StrangerRejected,
 )
-from otp.core.transport import FrameSocket
 from otp.testing import Start, eventually
 from tests.otp import programs
 from tests.otp.programs import tree

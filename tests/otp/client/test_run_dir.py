@@ -15,8 +15,9 @@ import otp
 from otp import OtpError
 from otp.client import async_client, client, run_dir
 from otp.client.run_dir import EXITED_MAX, RUNS_DIR, make_run_dir, runs_home, runs_homes
-from otp.core import marker, transport
-from otp.core.marker import Marker
+from otp.core.network import transport
+from otp.core.node_files import run_marker
+from otp.core.node_files.run_marker import Marker
 from otp.core.system.linux import identity
 from otp.core.system.safe_paths import UnsafePath
 from tests.support.errors import raises
@@ -80,14 +81,14 @@ def test_only_directories_of_killed_nodes_are_removed(home: Path) -> None:
     dead, silent, foreign = f"a.{DEAD_PID}.00", f"b.{os.getpid()}.00", "something else"
     for name in (dead, silent, foreign):
         (folder / name).mkdir()
-        marker.write(str(folder / name), Marker("a", creator=identity(os.getpid())))
+        run_marker.write(str(folder / name), Marker("a", creator=identity(os.getpid())))
     refusing = socket.socket(socket.AF_UNIX)
     refusing.bind(str(folder / dead / "control.sock"))
     refusing.close()
     assert run_dir.running() == []
     assert {entry.name for entry in folder.iterdir()} == {silent, foreign}
     for name in (silent, foreign):
-        marker.remove(str(folder / name))
+        run_marker.remove(str(folder / name))
 
 
 def test_a_node_that_gets_ready_while_others_look_keeps_its_sockets(
@@ -109,24 +110,24 @@ def test_a_node_that_gets_ready_while_others_look_keeps_its_sockets(
     with sock:
         assert [node.name for node in run_dir.running()] == ["shop"]
         assert control.exists()
-    marker.remove(str(path))
+    run_marker.remove(str(path))
 
 
 def test_an_interrupt_waits_until_the_run_dir_is_complete(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write, mask = marker.write, signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    write, mask = run_marker.write, signal.pthread_sigmask(signal.SIG_BLOCK, ())
 
     def interrupted(path: str, mark: Marker, **options: bool) -> None:
         signal.raise_signal(signal.SIGINT)
         write(path, mark, **options)
 
-    monkeypatch.setattr(marker, "write", interrupted)
+    monkeypatch.setattr(run_marker, "write", interrupted)
     with pytest.raises(KeyboardInterrupt):
         make_run_dir(otp.NodeOptions())
     (left,) = home.iterdir()
-    assert marker.read(str(left)) is not None
-    marker.remove(str(left))
+    assert run_marker.read(str(left)) is not None
+    run_marker.remove(str(left))
     assert signal.pthread_sigmask(signal.SIG_BLOCK, ()) == mask
 
 
@@ -142,23 +143,25 @@ def test_a_run_dir_that_another_user_has_replaced_by_a_link(home: Path, tmp_path
     (app / "own").symlink_to(secret)
     os.chown(app / "own", 64321, 64321, follow_symlinks=False)
     with raises(UnsafePath, str(app / "own"), "64321", str(secret)):
-        marker.write(path, Marker("local"))
+        run_marker.write(path, Marker("local"))
     with raises(otp.StartError, str(app / "own"), "64321", str(secret)):
         make_run_dir(options)
     assert os.listdir(secret / "run") == []
-    marker.remove(str(app / "away" / "run"))
+    run_marker.remove(str(app / "away" / "run"))
 
 
-@pytest.mark.parametrize("written", [(), (marker.TEMPORARY,), (marker.MARKER, marker.TEMPORARY)])
+@pytest.mark.parametrize(
+    "written", [(), (run_marker.TEMPORARY,), (run_marker.MARKER, run_marker.TEMPORARY)]
+)
 def test_a_program_killed_while_it_marks_its_run_dir_leaves_nothing(
     home: Path, written: tuple[str, ...]
 ) -> None:
     path = Path(runs_home(), f"local.{DEAD_PID}.00")
     path.mkdir()
-    if marker.MARKER in written:
-        marker.write(str(path), Marker("local"))
-    if marker.TEMPORARY in written:
-        (path / marker.TEMPORARY).write_bytes(b"half")
+    if run_marker.MARKER in written:
+        run_marker.write(str(path), Marker("local"))
+    if run_marker.TEMPORARY in written:
+        (path / run_marker.TEMPORARY).write_bytes(b"half")
     assert run_dir.running() == []
     assert not path.exists()
 
@@ -231,14 +234,14 @@ def test_a_place_that_another_user_has_occupied_is_skipped(
             sock.bind(str(folder / "control.sock"))
             sock.listen()
             assert [run.run_dir for run in run_dir.running()] == [str(folder)]
-        marker.write(str(folder), Marker("a"))
-        marker.remove(str(folder))
+        run_marker.write(str(folder), Marker("a"))
+        run_marker.remove(str(folder))
 
 
 def test_only_the_last_nodes_that_exited_are_kept(home: Path) -> None:
     for number in range(EXITED_MAX + 3):
         path = make_run_dir(otp.NodeOptions(name=f"n{number}"))
-        marker.record_exit(path, "web exited", [])
+        run_marker.record_exit(path, "web exited", [])
     names = [f"n{number}" for number in range(EXITED_MAX + 3)][::-1]
     assert [node.name for node in run_dir.exited()] == names[: EXITED_MAX + 1]
     assert run_dir.choose(None).name == names[0]
@@ -249,10 +252,10 @@ def test_only_the_last_nodes_that_exited_are_kept(home: Path) -> None:
 def test_the_logs_of_a_killed_node_stay(home: Path, tmp_path: Path, elsewhere: bool) -> None:
     path = Path(runs_home(), f"shop.{DEAD_PID}.00")
     path.mkdir()
-    logs = tmp_path if elsewhere else path / marker.LOGS
+    logs = tmp_path if elsewhere else path / run_marker.LOGS
     logs.mkdir(exist_ok=True)
     (logs / "web.log").touch()
-    marker.write(str(path), Marker("shop", log_dir=str(logs)))
+    run_marker.write(str(path), Marker("shop", log_dir=str(logs)))
     assert run_dir.running() == []
     assert "it was killed (SIGKILL)" in run_dir.exit_text(run_dir.choose("shop").run_dir)
     assert (logs / "web.log").exists()
@@ -267,15 +270,15 @@ def test_a_killed_node_does_not_keep_its_name(home: Path, same_program: bool) ->
     if same_program:
         os.utime(killed / "control.sock", (1, 1))
     else:
-        found = marker.read(str(killed))
+        found = run_marker.read(str(killed))
         assert found is not None
-        marker.write(str(killed), msgspec.structs.replace(found, creator="an earlier process"))
+        run_marker.write(str(killed), msgspec.structs.replace(found, creator="an earlier process"))
     assert run_dir.running() == []
     assert not killed.exists()
     killed.mkdir()
-    marker.write(str(killed), Marker("shop", creator="an earlier process"))
-    marker.remove(make_run_dir(options, unique_name=True))
-    marker.remove(str(killed))
+    run_marker.write(str(killed), Marker("shop", creator="an earlier process"))
+    run_marker.remove(make_run_dir(options, unique_name=True))
+    run_marker.remove(str(killed))
 
 
 @pytest.mark.parametrize(
@@ -298,17 +301,17 @@ def test_a_command_that_cannot_see_a_starting_node_leaves_its_directory(
     assert run_dir.running() == []
     assert starting.exists()
     # A container that was killed during its start gets its name back at once.
-    marker.remove(make_run_dir(otp.NodeOptions(name="shop"), unique_name=True))
-    os.utime(starting / marker.MARKER, (1, 1))
+    run_marker.remove(make_run_dir(otp.NodeOptions(name="shop"), unique_name=True))
+    os.utime(starting / run_marker.MARKER, (1, 1))
     assert run_dir.running() == []
     assert not starting.exists()
 
 
 def test_a_later_node_of_the_same_name_replaces_the_report_of_an_exit(home: Path) -> None:
-    marker.record_exit(make_run_dir(otp.NodeOptions(name="shop")), "web exited", [])
-    marker.remove(make_run_dir(otp.NodeOptions(name="other")))
+    run_marker.record_exit(make_run_dir(otp.NodeOptions(name="shop")), "web exited", [])
+    run_marker.remove(make_run_dir(otp.NodeOptions(name="other")))
     assert run_dir.choose("shop").name == "shop"
-    marker.remove(make_run_dir(otp.NodeOptions(name="shop")))  # it was stopped in order
+    run_marker.remove(make_run_dir(otp.NodeOptions(name="shop")))  # it was stopped in order
     with pytest.raises(OtpError, match="no node is running"):
         run_dir.choose("shop")
 
@@ -320,9 +323,9 @@ def test_only_one_of_several_nodes_gets_a_unique_name(home: Path) -> None:
     with pytest.raises(OtpError, match="a node named 'shop' is already running"):
         make_run_dir(options, unique_name=True)
     assert os.listdir(home) == [os.path.basename(first)]
-    marker.remove(make_run_dir(options))  # `otp.start` needs no unique name
-    marker.remove(make_run_dir(otp.NodeOptions(name="other"), unique_name=True))
-    marker.remove(first)
+    run_marker.remove(make_run_dir(options))  # `otp.start` needs no unique name
+    run_marker.remove(make_run_dir(otp.NodeOptions(name="other"), unique_name=True))
+    run_marker.remove(first)
 
 
 # ---------------------------------------------------------------- attacks by other users
@@ -331,7 +334,7 @@ def test_only_one_of_several_nodes_gets_a_unique_name(home: Path) -> None:
 def test_a_link_in_place_of_the_run_directories_is_not_followed(home: Path) -> None:
     folder = Path(runs_home(), f"a.{DEAD_PID}.00")
     folder.mkdir()
-    marker.write(str(folder), Marker("a"))
+    run_marker.write(str(folder), Marker("a"))
     victim = home.rename(home.parent / "victim")
     home.symlink_to(victim)
     assert run_dir.running() == []
@@ -358,8 +361,8 @@ def test_a_run_dir_of_another_user_is_refused(
 
 def test_a_fifo_in_place_of_the_marker_does_not_block(tmp_path: Path) -> None:
     """The owner of a directory could put it there for whoever looks at it."""
-    os.mkfifo(tmp_path / marker.MARKER)
-    assert marker.read(str(tmp_path)) is None
+    os.mkfifo(tmp_path / run_marker.MARKER)
+    assert run_marker.read(str(tmp_path)) is None
 
 
 def test_clients_decode_nothing_that_another_user_sends(
@@ -413,10 +416,10 @@ def test_a_marked_run_dir_keeps_the_files_of_the_user(home: Path) -> None:
         for name in ("app.sock", "notify-me", "notify-7", "control.sock"):
             (app / name).unlink(missing_ok=True)
             bind(app / name)
-        found = marker.read(str(app))
+        found = run_marker.read(str(app))
         if found is None or found.own_logs or found.log_dir != str(app / "logs"):
             pytest.fail("the log folder belongs to the user")
-    marker.remove(str(app))
+    run_marker.remove(str(app))
     assert contents(app) == {"logs", "logs/web.log", "app.sock", "notify-me", "otp-node"}
 
 
@@ -428,9 +431,9 @@ def test_a_node_removes_only_the_log_folder_that_it_created(home: Path) -> None:
     (app / "notes").touch()
     make_run_dir(options)  # after a `kill -9`
     assert contents(app) == {"logs", "notes", "otp-node"}
-    marker.remove(str(app))
+    run_marker.remove(str(app))
     assert contents(app) == {"notes", "otp-node"}
     (app / "logs").mkdir()  # by the user
     make_run_dir(options)
-    marker.remove(str(app))
+    run_marker.remove(str(app))
     assert contents(app) == {"logs", "notes", "otp-node"}

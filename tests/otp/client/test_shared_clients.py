@@ -3,8 +3,8 @@
 import asyncio
 
 import otp
-from otp.client.shared_async_client import async_client_for
-from otp.client.shared_client import CLIENTS_MAX, client_for
+from otp.client.handles.shared_async_client import async_client_for
+from otp.client.handles.shared_client import CLIENTS_MAX, client_for
 
 
 def test_a_client_without_a_connection_in_this_thread_is_not_shared(tmp_path):

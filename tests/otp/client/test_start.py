@@ -21,11 +21,11 @@ import otp
 from otp.client import start
 from otp.client.client import Channel
 from otp.client.run_dir import RUNS_DIR, make_run_dir, runs_home
-from otp.core import marker
 from otp.core.codec import encode
-from otp.core.frames import INFO, Envelope, NodeConfig, NodeExited
-from otp.core.importer import USER_PYTHONPATH, with_python_path
-from otp.core.transport import with_length
+from otp.core.imports.importer import USER_PYTHONPATH, with_python_path
+from otp.core.network.transport import with_length
+from otp.core.node_files import run_marker
+from otp.core.protocol.frames import INFO, Envelope, NodeConfig, NodeExited
 from otp.spec.tree import NodeOptions, TlsFiles
 from otp.testing import Start, eventually
 from tests.otp import programs
@@ -255,7 +255,7 @@ def test_the_configuration_is_not_visible_to_other_processes() -> None:
             file.seek(0)
             assert msgspec.msgpack.decode(file.read(), type=NodeConfig) == boot
     finally:
-        marker.remove(boot.run_dir)
+        run_marker.remove(boot.run_dir)
     assert (boot.name, boot.preload, boot.root.id) == ("a", ("json",), "root")
     assert boot.sys_path == tuple(sys.path)
 

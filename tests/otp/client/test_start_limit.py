@@ -5,7 +5,7 @@ import math
 import pytest
 
 import otp
-from otp.client import start_limit
+from otp.client.starting import start_limit
 from otp.spec import encode
 
 

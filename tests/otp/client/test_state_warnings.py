@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.client.state_warnings import unreliable_folders
+from otp.client.service.state_warnings import unreliable_folders
 from otp.core.system.disks import is_on_disk
 from tests.otp.programs import run_otp
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 import otp
-from otp.client.fixed_options import fixed_options
+from otp.client.starting.fixed_options import fixed_options
 from otp.cluster.board import Board, Claim, Member
 from otp.cluster.discovery import Discovery
 from otp.cluster.reach import Reach

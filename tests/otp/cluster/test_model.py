@@ -13,7 +13,7 @@ import pytest
 
 from otp.cluster.board import Board, Claim, Member
 from otp.cluster.rule import KILL, LeaseLost, Refused, Rule
-from otp.core.slots import SLOTS
+from otp.core.protocol.key_slots import SLOTS
 
 LEASE = 10.0
 SECONDS = 400.0

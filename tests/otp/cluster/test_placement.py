@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from otp.cluster.board import Board, Member, home
 from otp.cluster.moves import Move, Moves
 from otp.cluster.placement import Local, Placement
-from otp.core.slots import SLOTS
+from otp.core.protocol.key_slots import SLOTS
 
 LEASE = 10.0
 ALL = (1 << SLOTS) - 1

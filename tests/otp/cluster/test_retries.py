@@ -5,7 +5,7 @@ from unittest import mock
 from otp.cluster.enforcer import now
 from otp.cluster.messages import Outcome
 from otp.cluster.session import RETRY_SECONDS_MAX, RETRY_SECONDS_MIN, Session
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import ClusterConfig, WireSupervisor
 from tests.otp.updates.simulated_node import FakeReactor
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from otp.cluster.board import Board, Claim, Member, Run, home
 from otp.cluster.rule import LeaseLost, Refused, Rule
 from otp.core.cluster import NodeReport
-from otp.core.slots import SLOTS
+from otp.core.protocol.key_slots import SLOTS
 
 CLAIM = Claim(wants={"beat": 1})
 

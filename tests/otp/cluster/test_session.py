@@ -16,8 +16,8 @@ from otp.cluster.board import Board, Claim, Member
 from otp.cluster.messages import Setup
 from otp.cluster.session import Session
 from otp.copies.records import CoordinationError
-from otp.core.frames import NodeConfig
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import NodeConfig
 from otp.core.system.kill_switch import KillSwitch
 from otp.core.tree import ClusterConfig
 

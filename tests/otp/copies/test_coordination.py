@@ -24,7 +24,8 @@ from otp.copies.copy_requests import (
 )
 from otp.copies.records import BadRecord, CoordinationError, SqliteRecords
 from otp.copies.store_watch import CALM_SECONDS
-from otp.core import codec, frames
+from otp.core import codec
+from otp.core.protocol import frames
 from tests.contracts.record_store import ACTIVE, FIRST, KEY
 from tests.support.errors import raises
 

@@ -2,7 +2,7 @@ import importlib
 import sys
 import zipfile
 
-from otp.core.after_import import AfterImport
+from otp.core.imports.after_import import AfterImport
 
 
 def test_only_the_named_module_of_an_archive_is_reported_once_it_has_run(tmp_path, monkeypatch):

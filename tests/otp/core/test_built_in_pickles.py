@@ -13,7 +13,7 @@ import pytest
 
 import otp
 from otp.core import codec, msgpack_check, pickling
-from otp.core.frames import TRUSTED
+from otp.core.protocol.frames import TRUSTED
 from otp.worker.methods import methods_of
 
 

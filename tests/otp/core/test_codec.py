@@ -20,7 +20,6 @@ from otp.core.codec import (
     load_reply,
     reply_type,
 )
-from otp.core.frames import CALL, CAST, ERROR, INFO, MSGPACK, PICKLE, TRUSTED, Failure
 from otp.core.messages import (
     KILLED,
     NOCONNECTION,
@@ -33,6 +32,7 @@ from otp.core.messages import (
     parse_via,
     wire_address,
 )
+from otp.core.protocol.frames import CALL, CAST, ERROR, INFO, MSGPACK, PICKLE, TRUSTED, Failure
 from otp.worker.call import RunCall
 from otp.worker.gen_server import From, GenServer
 from tests.support.errors import raises

@@ -7,10 +7,17 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.core.contained_reactor import contained_callbacks
-from otp.core.containment import Contained, Fatal, contained, contained_calls, converted, critical
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket
+from otp.core.loop.contained_reactor import contained_callbacks
+from otp.core.loop.containment import (
+    Contained,
+    Fatal,
+    contained,
+    contained_calls,
+    converted,
+    critical,
+)
+from otp.core.loop.reactor import Reactor
+from otp.core.network.transport import FrameSocket
 from tests.support.containing import PROBLEM, Planted, containing, explode
 
 
@@ -112,7 +119,7 @@ def test_a_source_is_watched_as_soon_as_epoll_has_room(reactor, pair, number):
 
 @pytest.mark.parametrize("number", [errno.ENOMEM, errno.ENOBUFS])
 def test_a_connection_outlasts_a_lack_of_memory(pair, number, monkeypatch):
-    monkeypatch.setattr("otp.core.reactor.time.sleep", pause := Mock())
+    monkeypatch.setattr("otp.core.loop.reactor.time.sleep", pause := Mock())
     sender, receiver = map(FrameSocket, pair)
     failing = Mock(side_effect=OSError(number, "no memory"))
     sender.sock = receiver.sock = Mock(send=failing, recv=failing)

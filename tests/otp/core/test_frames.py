@@ -7,10 +7,10 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
-from otp.core import frames as f
 from otp.core.codec import encode_frame
-from otp.core.frames import NodeConfig
 from otp.core.messages import NORMAL
+from otp.core.protocol import frames as f
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import WireSupervisor
 
 ENVELOPE = f.Envelope(f.CALL, "counter@b", "<c.1@a>", 7, 5000, 1, f.MSGPACK, "via:e:9", b"\x01")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from otp.core.importer import find, missing_module
+from otp.core.imports.importer import find, missing_module
 from otp.spec.facts import StartFacts
 
 

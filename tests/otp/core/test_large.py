@@ -10,12 +10,13 @@ from random import Random
 
 import pytest
 
-from otp.core import codec, large, transport
-from otp.core.frames import CAST, PICKLE, Envelope
+from otp.core import codec, large
 from otp.core.large import LargeFrame, MemoryFile
 from otp.core.messages import LARGE_BYTES_MIN
+from otp.core.network import transport
+from otp.core.network.transport import FrameSocket, ProtocolError
+from otp.core.protocol.frames import CAST, PICKLE, Envelope
 from otp.core.system.linux import create_memory_file
-from otp.core.transport import FrameSocket, ProtocolError
 
 SIZES = [LARGE_BYTES_MIN, large.MAPPED_BYTES_MIN + 1]
 

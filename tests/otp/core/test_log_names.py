@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from otp.core import log_names
-from otp.core.log_names import file_name, files_of_nodes, remove_logs
+from otp.core.node_files import log_names
+from otp.core.node_files.log_names import file_name, files_of_nodes, remove_logs
 from otp.telemetry import log_files
 from otp.telemetry.log_files import LogFiles
 from otp.telemetry.log_format import as_json, json_prefix

@@ -13,10 +13,10 @@ import pytest
 
 import otp
 from otp.core import codec, large, pickled
-from otp.core.frames import CALL, CAST, Envelope, OpenPool
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame
 from otp.core.messages import LARGE_BYTES_MIN, MEDIUM_BYTES_MIN
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import CALL, CAST, Envelope, OpenPool
 from otp.mailroom.endpoint import Endpoint
 from otp.mailroom.holding import HeldMessages
 from otp.mailroom.pools import WaitingCall, WorkerPool

@@ -14,8 +14,8 @@ import pytest
 
 import otp
 from otp.core import codec, msgpack_check
-from otp.core.frames import CALL, MSGPACK, PICKLE, Envelope
 from otp.core.messages import LARGE_BYTES_MIN
+from otp.core.protocol.frames import CALL, MSGPACK, PICKLE, Envelope
 from otp.values.round_trip import dump_native
 from tests.support.errors import raises
 

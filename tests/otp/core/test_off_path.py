@@ -9,8 +9,9 @@ import sys
 
 import pytest
 
-from otp.core import off_path, pickling
-from otp.core.frames import Place
+from otp.core import pickling
+from otp.core.imports import outside_modules
+from otp.core.protocol.frames import Place
 
 JOBS = """
 import importlib, otp
@@ -75,24 +76,24 @@ def imported(tmp_path, monkeypatch):
 
 
 def test_only_modules_that_the_path_lacks_are_sent(imported, monkeypatch):
-    places = off_path.of_program()
+    places = outside_modules.of_program()
     assert places["stray"] == Place(str(imported))
     assert places.keys().isdisjoint({"os", "otp", "msgspec", "__main__"})
     monkeypatch.syspath_prepend(imported.parent)
-    assert "stray" not in off_path.of_program()
+    assert "stray" not in outside_modules.of_program()
 
 
 @pytest.mark.parametrize(("folder", "is_sent"), [("site-packages", True), ("project", False)])
 def test_a_namesake_on_the_path(imported, tmp_path, monkeypatch, folder, is_sent):
     write(tmp_path, {f"{folder}/stray.py": ""})
     monkeypatch.syspath_prepend(tmp_path / folder)
-    assert ("stray" in off_path.of_program()) == is_sent
+    assert ("stray" in outside_modules.of_program()) == is_sent
 
 
 def test_a_deleted_module_is_not_sent(imported):
     imported.unlink()
     importlib.invalidate_caches()
-    assert "stray" not in off_path.of_program()
+    assert "stray" not in outside_modules.of_program()
 
 
 def test_the_error_of_a_missing_module_names_the_remedy():

@@ -20,7 +20,7 @@ import pytest
 from otp.core import pickled, pickling, script_pickler
 from otp.core import script as scripts
 from otp.core.hints import older_structs
-from otp.core.importer import is_importable
+from otp.core.imports.importer import is_importable
 from otp.core.messages import Message, Reason, Request
 from otp.durable.classes.state import Loaded
 from otp.testing import eventually

@@ -15,7 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 
 import otp
-from otp.core import python_path
+from otp.core.imports import python_path
 
 STANDARD = os.path.dirname(os.__file__)
 LIBRARIES = sysconfig.get_path("purelib")

@@ -14,7 +14,7 @@ import pytest
 import otp
 from otp.core import codec, raised
 from otp.core.errors import NotRestarted
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 
 CREATED: list[str] = []
 

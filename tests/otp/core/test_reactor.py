@@ -14,8 +14,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from otp.core import reactor as module
-from otp.core.reactor import Callback, Heartbeat, Reactor, Timer
+from otp.core.loop import reactor as module
+from otp.core.loop.reactor import Callback, Heartbeat, Reactor, Timer
 
 
 class Turned(Reactor):

@@ -7,7 +7,8 @@ import weakref
 
 import pytest
 
-from otp.core import module_objects, script, script_notices, script_variables
+from otp.core import module_objects, script
+from otp.core.variables import script_variables
 
 HEAD = """
 import ctypes, dataclasses, enum, logging, mmap, multiprocessing, os, random, re, zoneinfo
@@ -127,7 +128,7 @@ a, b = Copies(), Copies()
 def test_a_variable_that_keeps_changing_is_not_examined_for_ever(notices, monkeypatch):
     notices("")
     exams = []
-    monkeypatch.setattr(script_notices, "examine", lambda *_: exams.append(1))
+    monkeypatch.setattr("otp.core.variables.notices.examine", lambda *_: exams.append(1))
     sender, snapshot = script_variables.Sender(script.current()), script.Snapshot()
     for number in range(50):
         sys.modules["__main__"].a = [number]

@@ -2,8 +2,9 @@
 
 import pytest
 
-from otp.core import script, script_variables
+from otp.core import script
 from otp.core.script_pickler import VariablePickler
+from otp.core.variables import script_variables
 
 
 class Script:

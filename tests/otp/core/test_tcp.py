@@ -13,7 +13,7 @@ from otp.alerts.channels import ping
 from otp.copies import kubernetes_api
 from otp.copies.coordination import open_records
 from otp.copies.records import CoordinationError
-from otp.core import tcp
+from otp.core.network import tcp
 from otp.core.tree import AlertConfig
 from otp.spec.etcd import EtcdOptions
 from otp.testing import eventually
@@ -127,7 +127,7 @@ from gevent import monkey
 monkey.patch_all()
 
 import socket
-from otp.core import tcp
+from otp.core.network import tcp
 
 with socket.create_server(("127.0.0.1", 0)) as server:
     address = server.getsockname()

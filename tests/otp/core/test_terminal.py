@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core.terminal import columns_of, shorten, width_of, wrap, wrap_text
+from otp.core.system.terminal import columns_of, shorten, width_of, wrap, wrap_text
 from tests.support.terminal import terminal
 
 WORDS = st.lists(st.text("ab/-é語", min_size=1, max_size=30), min_size=1, max_size=12)

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core import transport
-from otp.core.transport import FrameSocket, ProtocolError, peer_uid
+from otp.core.network import transport
+from otp.core.network.transport import FrameSocket, ProtocolError, peer_uid
 
 Pair = tuple[FrameSocket, FrameSocket]
 

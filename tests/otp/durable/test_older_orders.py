@@ -2,7 +2,7 @@
 
 import msgspec
 
-from otp.core.release import CallsCheck, DataCheck
+from otp.core.protocol.release import CallsCheck, DataCheck
 from otp.durable.checks.gate import decode_order
 
 ORDER_OF_0_3_0 = {

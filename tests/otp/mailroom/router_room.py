@@ -7,7 +7,11 @@ from typing import Any, cast
 
 from otp.core import pickling
 from otp.core.codec import decode_envelope, decode_failure, encode
-from otp.core.frames import (
+from otp.core.large import LargeLoad
+from otp.core.loop.reactor import Reactor
+from otp.core.messages import Via
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import (
     ERROR,
     MSGPACK,
     Control,
@@ -16,10 +20,6 @@ from otp.core.frames import (
     MailroomConfig,
     NodeDisconnected,
 )
-from otp.core.large import LargeLoad
-from otp.core.messages import Via
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket
 from otp.mailroom.endpoint import Endpoint, Kind, Outbox
 from otp.mailroom.network.other_nodes import OtherNodes
 from otp.mailroom.network.peers import Peer

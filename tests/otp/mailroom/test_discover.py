@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from otp.core.frames import MailroomConfig, NodeDisconnected
+from otp.core.protocol.frames import MailroomConfig, NodeDisconnected
 from otp.mailroom.network import other_nodes
 from otp.mailroom.network.other_nodes import OtherNodes
 from tests.otp.mailroom.router_room import endpoint

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
 from otp.mailroom.network import other_nodes
 from otp.mailroom.network.handshake import HANDSHAKE_SECONDS_MAX, STEPS_MAX, TIMED_OUT, Handshake
 from otp.mailroom.network.silence import Traffic

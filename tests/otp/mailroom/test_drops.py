@@ -6,7 +6,7 @@ import pytest
 
 from otp.copies.copy_requests import StartCopy
 from otp.core import codec
-from otp.core.frames import CALL, CAST, INFO, PICKLE, REPEATED, SYSTEM, Dropped, OpenPool
+from otp.core.protocol.frames import CALL, CAST, INFO, PICKLE, REPEATED, SYSTEM, Dropped, OpenPool
 from otp.mailroom.drops import CAUSES_MAX, DropCounts
 from otp.replication.messages import PreVote
 from tests.otp.mailroom.router_room import Room, taken

@@ -9,9 +9,9 @@ from typing import cast
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import CALL, CAST, DOWN, ERROR, HELLO, INFO, MOVED, REPLY, Envelope
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket, NodeConnection, ProtocolError
+from otp.core.loop.reactor import Reactor
+from otp.core.network.transport import FrameSocket, NodeConnection, ProtocolError
+from otp.core.protocol.frames import CALL, CAST, DOWN, ERROR, HELLO, INFO, MOVED, REPLY, Envelope
 from otp.mailroom import endpoint as endpoints
 from otp.mailroom.endpoint import (
     CALL_SECONDS_MAX,

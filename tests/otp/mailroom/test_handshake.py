@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
 from otp.mailroom.network.handshake import AuthenticationError, Handshake
 
 KEY = b"the cluster's key"

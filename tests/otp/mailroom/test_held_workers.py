@@ -2,7 +2,8 @@
 
 import pytest
 
-from otp.core.frames import (
+from otp.core.messages import SHUTDOWN
+from otp.core.protocol.frames import (
     CALL,
     CALLS_DONE,
     CAST,
@@ -18,7 +19,6 @@ from otp.core.frames import (
     ReleaseMessages,
     WorkerDrained,
 )
-from otp.core.messages import SHUTDOWN
 from otp.mailroom import holding
 from otp.mailroom.draining import OWN_ROUNDS_MAX
 from tests.otp.mailroom.router_room import Room, failures, taken

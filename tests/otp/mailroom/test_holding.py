@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from otp.core.codec import decode_envelope, encode_frame
-from otp.core.frames import CALL, CAST, Envelope
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame
+from otp.core.protocol.frames import CALL, CAST, Envelope
 from otp.mailroom import holding
 from otp.mailroom.holding import HeldMessages
 

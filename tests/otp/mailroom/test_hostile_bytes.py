@@ -15,9 +15,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import HELLO, Envelope
-from otp.core.reactor import Reactor
-from otp.core.transport import READ_BYTES, FrameSocket, ProtocolError
+from otp.core.loop.reactor import Reactor
+from otp.core.network.transport import READ_BYTES, FrameSocket, ProtocolError
+from otp.core.protocol.frames import HELLO, Envelope
 from otp.mailroom.endpoint import Endpoint
 from otp.mailroom.network import handshake
 from otp.mailroom.network.handshake import (

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core.frames import CAST, IDLE, Envelope, KeyChanged, OpenKeys, StartKey, StopKey
+from otp.core.protocol.frames import CAST, IDLE, Envelope, KeyChanged, OpenKeys, StartKey, StopKey
 from otp.mailroom.key_table import ASK_AGAIN_SECONDS, Deliver, KeyTable, Refuse
 
 OPTIONS = OpenKeys("rooms", idle=1.0, max=2)

@@ -4,10 +4,17 @@ import msgspec
 import pytest
 
 from otp.core.codec import encode
-from otp.core.direct import MAILROOM, AskForLease, AwaitExit, CallIsSlow, Lease, SlowCallEnded
-from otp.core.frames import CALL, CAPACITY, CAST, REPLY, HoldMessages, Owners
 from otp.core.messages import Reason
-from otp.core.singleton_addresses import SingletonAddresses
+from otp.core.protocol.direct_calls import (
+    MAILROOM,
+    AskForLease,
+    AwaitExit,
+    CallIsSlow,
+    Lease,
+    SlowCallEnded,
+)
+from otp.core.protocol.frames import CALL, CAPACITY, CAST, REPLY, HoldMessages, Owners
+from otp.core.protocol.singleton_addresses import SingletonAddresses
 from tests.otp.mailroom.router_room import Room, failures, taken
 
 PID = "<c.1@a>"

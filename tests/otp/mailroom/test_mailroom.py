@@ -12,7 +12,8 @@ import msgspec
 import pytest
 
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import (
+from otp.core.network.transport import FrameSocket, with_length
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     HELLO,
@@ -26,7 +27,6 @@ from otp.core.frames import (
     Pong,
     StartRouting,
 )
-from otp.core.transport import FrameSocket, with_length
 
 ONE, TWO = "<c.1@a>", "<c.2@a>"
 SERVE = """

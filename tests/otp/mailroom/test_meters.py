@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from otp.core.frames import CALL, CAST, ERROR, REPLY, STALLED, SYSTEM, JoinPool, OpenPool
 from otp.core.messages import KILLED
+from otp.core.protocol.frames import CALL, CAST, ERROR, REPLY, STALLED, SYSTEM, JoinPool, OpenPool
 from otp.core.requests import CALL_BUCKETS
 from otp.mailroom.stats import meters
 from tests.otp.mailroom.router_room import Room, taken

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import CALL, CAST, OTHER_USER, REMOTE, SAVED, Envelope
+from otp.core.protocol.frames import CALL, CAST, OTHER_USER, REMOTE, SAVED, Envelope
 from tests.otp.mailroom.router_room import Room, taken
 
 

@@ -11,11 +11,11 @@ from unittest import mock
 
 import pytest
 
-from otp.core import tcp
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import CALL, HELLO, MSGPACK, Envelope, MailroomConfig
-from otp.core.reactor import Reactor
-from otp.core.transport import FrameSocket
+from otp.core.loop.reactor import Reactor
+from otp.core.network import tcp
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol.frames import CALL, HELLO, MSGPACK, Envelope, MailroomConfig
 from otp.mailroom.network import peers
 from otp.mailroom.network.handshake import (
     HANDSHAKE_SECONDS_MAX,

@@ -8,7 +8,8 @@ import pytest
 
 import otp
 from otp.core.codec import dump, encode
-from otp.core.frames import (
+from otp.core.messages import KILLED
+from otp.core.protocol.frames import (
     CALL,
     CAPACITY,
     CAST,
@@ -21,7 +22,6 @@ from otp.core.frames import (
     JoinPool,
     OpenPool,
 )
-from otp.core.messages import KILLED
 from otp.mailroom.endpoint import Endpoint
 from otp.mailroom.pools import WaitingCall, WorkerPool
 from tests.otp.mailroom.router_room import CLIENT, Room, failures, taken

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import (
+from otp.core.messages import KILLED, NOCONNECTION
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     DOWN,
@@ -21,7 +22,6 @@ from otp.core.frames import (
     Envelope,
     Failure,
 )
-from otp.core.messages import KILLED, NOCONNECTION
 from otp.mailroom import addresses, endpoint, router
 from otp.mailroom.network import other_nodes
 from otp.mailroom.router import FORWARDS_MAX

@@ -7,8 +7,8 @@ from typing import NamedTuple
 import pytest
 
 import otp
-from otp.core.frames import CALL, Envelope, OpenPool
 from otp.core.messages import replica_number
+from otp.core.protocol.frames import CALL, Envelope, OpenPool
 from otp.mailroom.pools import WaitingCall, WorkerPool
 from otp.worker.methods import methods_of
 from tests.otp.mailroom.router_room import CLIENT, endpoint

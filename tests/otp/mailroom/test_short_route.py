@@ -4,9 +4,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from otp.core import short_path
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import (
+from otp.core.protocol import short_path
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     ERROR,

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.core.codec import encode
-from otp.core.frames import CALL, CAST, HEARTBEAT, MOVED, Envelope
+from otp.core.protocol.frames import CALL, CAST, HEARTBEAT, MOVED, Envelope
 from otp.mailroom.network import other_nodes
 from otp.mailroom.network.lanes import LanesBetweenNodes
 from otp.mailroom.network.peers import Peer

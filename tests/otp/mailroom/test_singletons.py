@@ -3,7 +3,8 @@
 import pytest
 
 from otp.core.codec import NO_PICKLE, encode
-from otp.core.frames import (
+from otp.core.messages import replica_number
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     HEARTBEAT,
@@ -19,9 +20,8 @@ from otp.core.frames import (
     Owners,
     StartKey,
 )
-from otp.core.messages import replica_number
-from otp.core.singleton_addresses import SingletonAddresses, encode_masks
-from otp.core.slots import slot_of
+from otp.core.protocol.key_slots import slot_of
+from otp.core.protocol.singleton_addresses import SingletonAddresses, encode_masks
 from otp.mailroom import holding
 from otp.mailroom.singletons import CAST_WAIT_SECONDS_MAX
 from tests.otp.mailroom.router_room import Room, failures, taken

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from otp.core.frames import CALL, CAST, REPLY, SYSTEM
 from otp.core.messages import KILLED, NEXT
+from otp.core.protocol.frames import CALL, CAST, REPLY, SYSTEM
 from otp.worker.methods import Stream
 from otp.worker.streams import StreamStep
 from tests.otp.mailroom.router_room import Room, taken

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 import otp
 from otp.core.codec import encode, to_failure
-from otp.core.frames import BACKLOG, CAST, ERROR, SYSTEM, Failure, OpenPool
 from otp.core.messages import KILLED
+from otp.core.protocol.frames import BACKLOG, CAST, ERROR, SYSTEM, Failure, OpenPool
 from otp.core.requests import ProcessInfo
 from otp.telemetry.health import Facts, judge
 from tests.otp.mailroom.router_room import taken

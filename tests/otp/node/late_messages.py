@@ -16,11 +16,11 @@ from unittest import mock
 
 import msgspec
 
-from otp.core import frames
-from otp.core.frames import NodeConfig
+from otp.core.network.transport import FrameSocket
+from otp.core.protocol import frames
+from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import ChildStarted
 from otp.core.system import notify
-from otp.core.transport import FrameSocket
 from otp.core.tree import HealthConfig, LogConfig, WireChild, WireProbe, WireSupervisor
 from otp.node.node import NodeProcess
 from otp.supervisor.spawner import FirstZygote

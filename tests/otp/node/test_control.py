@@ -10,8 +10,8 @@ import pytest
 
 import otp
 from otp.core.codec import encode
-from otp.core.frames import CALL, MSGPACK, Envelope
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import CALL, MSGPACK, Envelope
 from otp.core.requests import NodeInfo, RecentReports
 from otp.node import control
 from otp.node.control import ControlClient, ControlServer, ReportHistory

@@ -9,7 +9,8 @@ import msgspec
 import pytest
 
 from otp.core.codec import decode_envelope, decode_exit, encode
-from otp.core.frames import (
+from otp.core.messages import KILLED, NOCONNECTION, NOPROC, NORMAL, SHUTDOWN, Down, Exit, Reason
+from otp.core.protocol.frames import (
     DEMONITOR,
     DOWN,
     EXIT,
@@ -24,7 +25,6 @@ from otp.core.frames import (
     Locate,
     Post,
 )
-from otp.core.messages import KILLED, NOCONNECTION, NOPROC, NORMAL, SHUTDOWN, Down, Exit, Reason
 from otp.node import links
 from otp.node.links import OWNER_EXITED, AddressTable, LinkService
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from otp.core.codec import decode_exit, encode
-from otp.core.frames import DEMONITOR, DOWN, EXIT, LINK, MONITOR, Envelope
 from otp.core.messages import KILLED, NOCONNECTION, NOPROC, NORMAL, Down, Exit, node_of
+from otp.core.protocol.frames import DEMONITOR, DOWN, EXIT, LINK, MONITOR, Envelope
 from otp.node.links import Effect, Links
 
 A1, A2, B1 = "<c.1@a>", "<c.2@a>", "<c.1@b>"

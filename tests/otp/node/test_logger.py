@@ -9,8 +9,8 @@ from typing import cast
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import Control, LogReport, NodeConfig, ReportsLogged
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import Control, LogReport, NodeConfig, ReportsLogged
 from otp.core.reports import ChildStarted
 from otp.core.tree import LogConfig, WireChild, WireSupervisor
 from otp.node.logger import LoggerManager

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 import otp
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import AlertConfig, WireSupervisor
 from otp.node import mistakes as module
 from otp.node.mistakes import WARNING_SECONDS, Mistakes

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, write
 
@@ -28,7 +28,7 @@ def test_only_a_lost_node_leaves_a_line(otp_main, home, tmp_path, logs):
     tree = otp.load(tmp_path / "supervisors.yaml")
 
     with otp.start(tree) as node:
-        folder = marker.read(node.run_dir).log_dir
+        folder = run_marker.read(node.run_dir).log_dir
     with otp.start(tree) as node:
         eventually(lambda: flags_in(folder), within=SECONDS_MAX)
         os.kill(node.pid, signal.SIGKILL)

@@ -4,8 +4,8 @@ import errno
 
 import pytest
 
-from otp.core.frames import NodeConfig
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import SeeData
 from otp.core.system import folder_writes
 from otp.core.tree import DurableConfig, WireSupervisor

@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from otp.core.frames import NodeConfig
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
+from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import GaveUp
 from otp.core.system.linux import spawn_session
 from otp.core.tree import AlertConfig, WireSupervisor

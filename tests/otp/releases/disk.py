@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from otp.core.release import Code
+from otp.core.protocol.release import Code
 from otp.releases import store
 from otp.releases.save import Project, project_of, save
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from otp.core.release import Code, Project
+from otp.core.protocol.release import Code, Project
 from otp.core.tree import EnvFile, HealthConfig, WireChild, WireProbe
 from otp.releases.current_link import ReleaseLink
 from otp.releases.table import HISTORY_MAX, Release, ReleaseTable

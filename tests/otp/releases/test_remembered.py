@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from otp.cli.main import main
-from otp.client import systemd_unit
 from otp.client.offline_rollback import go_back
+from otp.client.service import systemd_unit
 from otp.releases.remembered import Folder, History, LinkMoved, Unusable, decode, encode
 from otp.supervisor.releases.file import ReleaseFile
 from tests.support.forks import forks_with_threads

@@ -19,7 +19,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from otp.core.release import CodeError
+from otp.core.protocol.release import CodeError
 from otp.releases import import_hook, save, store
 from otp.testing import eventually
 

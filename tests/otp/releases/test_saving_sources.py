@@ -10,8 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.core import marker
-from otp.core.release import CodeError
+from otp.core.node_files import run_marker
+from otp.core.protocol.release import CodeError
 from otp.releases import import_finders, packages, save, scan, store
 from otp.releases.permissions import READ, Barrier
 
@@ -203,12 +203,14 @@ def test_pycache_is_used_only_for_the_source_that_it_was_made_from(disk, monkeyp
     assert not is_used(b"VERSION = 1\n", 1)
 
 
-@pytest.mark.parametrize("end", [marker.remove, lambda path: marker.record_exit(path, "no", ())])
+@pytest.mark.parametrize(
+    "end", [run_marker.remove, lambda path: run_marker.record_exit(path, "no", ())]
+)
 def test_sources_are_private_and_end_with_their_node(disk, end) -> None:
-    marker.write(str(disk.run_dir), marker.Marker("shop"))
+    run_marker.write(str(disk.run_dir), run_marker.Marker("shop"))
     assert os.stat(disk.save().file).st_mode & 0o077 == 0
     end(str(disk.run_dir))
-    assert not (disk.run_dir / marker.CODE).exists()
+    assert not (disk.run_dir / run_marker.CODE).exists()
 
 
 @pytest.mark.parametrize(

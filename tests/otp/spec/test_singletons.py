@@ -9,7 +9,7 @@ import pytest
 import otp
 from otp.bench.plan import make_plan
 from otp.client.control.singletons import encode_for, removal_notes
-from otp.client.fixed_options import fixed_options, option_notes, with_paths
+from otp.client.starting.fixed_options import fixed_options, option_notes, with_paths
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec import encode

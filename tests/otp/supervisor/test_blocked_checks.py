@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 import otp
-from otp.core.containment import contained_calls
-from otp.core.frames import Pong
+from otp.core.loop.containment import contained_calls
+from otp.core.protocol.frames import Pong
 from otp.core.tree import HealthConfig, WireChild, WireProbe
 from otp.supervisor import probes
 from otp.supervisor.spawner import ChildProcess, ProcessState

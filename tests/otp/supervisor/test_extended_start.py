@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 import otp
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system import notify
 from otp.core.tree import HealthConfig, WireChild, WireProbe
 from otp.supervisor.notify_sockets import NotifySockets

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import fixed_options
+from otp.client.starting.fixed_options import fixed_options
 from otp.core import requests
 from otp.core.messages import NORMAL
 from otp.core.tree import WireChild

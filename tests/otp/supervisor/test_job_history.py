@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 import otp
 from otp.core import requests
-from otp.core.frames import NodeConfig
 from otp.core.jobs import JobInfo, JobRecord, RunRecord, merged
 from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
+from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import RunSkipped
 from otp.core.tree import AlertConfig, WireChild, WireSupervisor
 from otp.jobs.history import SAVE_RETRY_SECONDS

@@ -12,8 +12,8 @@ from typing import cast
 
 import pytest
 
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
 from otp.core.system import linux
 from otp.core.tree import WireChild
 from otp.supervisor import memory

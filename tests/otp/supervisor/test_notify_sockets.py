@@ -7,7 +7,7 @@ import psutil
 import pytest
 
 import otp
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system import folder_writes, notify
 from otp.core.system.notify import notify_ready
 from otp.supervisor.notify_sockets import NotifySockets

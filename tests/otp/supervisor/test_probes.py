@@ -10,9 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.core.frames import Control, WorkerProgressed
+from otp.core.loop.reactor import Reactor, Timer
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor, Timer
+from otp.core.protocol.frames import Control, WorkerProgressed
 from otp.core.system.notify import NotifySocket, notify_ready
 from otp.core.text import Target, parse_http, parse_tcp
 from otp.core.tree import HealthConfig, WireChild, WireProbe

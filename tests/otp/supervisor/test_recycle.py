@@ -14,7 +14,7 @@ from otp.alerts.process import problems_of
 from otp.cli.main import main
 from otp.client.control.status import status
 from otp.client.control_connection import ControlConnection
-from otp.client.report_logging import level
+from otp.client.starting.report_logging import level
 from otp.core import requests
 from otp.core.messages import NORMAL, SHUTDOWN
 from otp.core.states import is_down, recycle_advice

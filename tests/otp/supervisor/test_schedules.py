@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.core.reports import RunSkipped
 from otp.core.requests import RestartChild, TerminateChild
 from otp.core.tree import WireChild, WireSupervisor

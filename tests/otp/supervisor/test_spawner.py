@@ -10,10 +10,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import KILLED, SHUTDOWN, Reason
-from otp.core.reactor import Reactor
+from otp.core.network.transport import FrameSocket
 from otp.core.system.oom import OomKills
-from otp.core.transport import FrameSocket
 from otp.core.tree import WireChild
 from otp.supervisor import spawner as spawners
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner, exit_code, exit_reason

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system import safe_paths
 from otp.supervisor import state_file, state_writer
 from otp.supervisor.kept import KeptStopped

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from otp.core import messages as m
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.core.requests import (
     ChildCounts,
     ChildInfo,

@@ -21,7 +21,7 @@ import pytest
 
 import otp
 import otp.aio
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.testing import Start, eventually
 from tests.otp.programs import SECONDS_MAX
 from tests.otp.tasks.functions import (
@@ -202,7 +202,9 @@ def test_files_of_killed_programs_are_removed(tmp_path: Path) -> None:
     old, mine = tmp_path / f"otp-results-99999999-{'0' * 16}", tmp_path / "otp-results-june.csv"
     old.touch()
     mine.touch()
-    assert marker.new_results(str(tmp_path)).startswith(f"{tmp_path}/otp-results-{os.getpid()}-")
+    assert run_marker.new_results(str(tmp_path)).startswith(
+        f"{tmp_path}/otp-results-{os.getpid()}-"
+    )
     assert [*tmp_path.iterdir()] == [mine]
 
 

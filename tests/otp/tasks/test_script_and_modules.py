@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from otp.core import pickling
-from otp.core.newer import reduce_newer
 from otp.core.pickled import Reduced
+from otp.core.reducers.older_receivers import reduce_newer
 from tests.otp.programs import run_python
 from tests.otp.tasks.test_script_state import run
 

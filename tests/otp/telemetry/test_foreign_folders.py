@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from otp.core.log_names import LogLink, remove_logs
+from otp.core.node_files.log_names import LogLink, remove_logs
 from otp.core.system.safe_paths import UnsafePath
 from otp.core.tree import LogFile
 from otp.telemetry.exporter import replace_file

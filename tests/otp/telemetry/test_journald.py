@@ -36,7 +36,7 @@ $shown json
 
 def send() -> None:
     """Sends three lines to journald, and one to the socket on which it takes those for syslog."""
-    from otp.core.reactor import Reactor
+    from otp.core.loop.reactor import Reactor
     from otp.telemetry.log_daemons import LogDaemon, journal_prefix, syslog_prefix
 
     reactor = Reactor()

@@ -7,7 +7,7 @@ from otp.cluster.board import Board, Member
 from otp.cluster.reach import Reach
 from otp.cluster.status import judge_cluster
 from otp.core.cluster import ClusterView, NodeReport
-from otp.core.frames import LinesDropped
+from otp.core.protocol.frames import LinesDropped
 from otp.core.requests import Certificates, Condition, Conditions, Metric, ProcessInfo
 from otp.core.tree import PerKeyConfig, WireChild, WireSupervisor
 from otp.node.logger import DROPPED_SECONDS, DroppedLines

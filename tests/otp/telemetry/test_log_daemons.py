@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.telemetry import log_daemons
 from otp.telemetry.log_daemons import (
     DaemonName,

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from otp.core.log_names import file_name, remove_logs, rotated_files
+from otp.core.node_files.log_names import file_name, remove_logs, rotated_files
 from otp.core.tree import LogFile
 from otp.telemetry import log_files
 from otp.telemetry.log_files import (

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.core.frames import DiskStalled, LinesDropped, LoggerProblem
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
+from otp.core.protocol.frames import DiskStalled, LinesDropped, LoggerProblem
 from otp.telemetry import log_writer
 from otp.telemetry.log_writer import LogWriter
 from tests.support.containing import Planted, explode

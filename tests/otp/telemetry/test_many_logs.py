@@ -13,7 +13,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from otp.core.log_names import LogLink
+from otp.core.node_files.log_names import LogLink
 from otp.telemetry import log_files
 from otp.telemetry.log_files import find_logs, last_lines
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.core.log_names import remove_logs
+from otp.core.node_files.log_names import remove_logs
 from otp.core.tree import LOG_BYTES_INFINITE, LogFile
 from otp.telemetry import log_files
 from otp.telemetry.log_files import LogFiles, LogFollower, find_logs, last_lines

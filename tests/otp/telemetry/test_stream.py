@@ -9,7 +9,7 @@ import tempfile
 
 import pytest
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.telemetry import stream
 from otp.telemetry.stream import QUEUE_BYTES_MAX, NonBlockingStream, is_same_file
 

@@ -12,10 +12,10 @@ import time
 from functools import partial
 from types import SimpleNamespace
 
-from otp.core.frames import NodeConfig
+from otp.core.loop.reactor import Timer
 from otp.core.messages import NORMAL, SHUTDOWN, Reason
-from otp.core.reactor import Timer
-from otp.core.release import Code, Project
+from otp.core.protocol.frames import NodeConfig
+from otp.core.protocol.release import Code, Project
 from otp.core.requests import Conditions
 from otp.core.states import is_down, is_in_crash_loop
 from otp.node.wiring import Parts

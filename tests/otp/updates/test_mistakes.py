@@ -9,7 +9,7 @@ import pytest
 
 import otp
 from otp.core import requests
-from otp.core.containment import Fatal
+from otp.core.loop.containment import Fatal
 from otp.spec import encode
 from otp.spec.diff import digest
 from otp.spec.replicas import expanded

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from otp.client.upgradable import FORMATS
+from otp.client.starting.upgradable import FORMATS
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess

@@ -12,9 +12,9 @@ import otp
 from otp.cli import upgrade
 from otp.cli.command import Failed
 from otp.client.control_connection import ControlConnection
-from otp.client.origin import OTP_VERSION, PYTHON_VERSION, Origin
+from otp.client.projects.origin import OTP_VERSION, PYTHON_VERSION, Origin
 from otp.client.run_dir import running
-from otp.client.upgradable import Launch, needing_restart, obstacle
+from otp.client.starting.upgradable import Launch, needing_restart, obstacle
 from otp.core.requests import Declared, StartChild
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.tree import NodeOptions

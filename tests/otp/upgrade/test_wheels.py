@@ -124,7 +124,7 @@ def follow_the_guide(machine, port, database):
 
 
 def check_that_the_versions_differ(first, later):
-    for module in ("otp.core.frames", "otp.zygote.child"):
+    for module in ("otp.core.protocol.frames", "otp.zygote.child"):
         assert module in first["modules"]
         assert f"{module}_later" in later["modules"]
     assert not set(RENAMED) & set(later["modules"])

@@ -16,7 +16,7 @@ DOWNLOAD_SECONDS_MAX = 420
 LATER_VERSION = "99.0.0"
 CONDA_PYTHONS = ("3.14", "3.13")
 RENAMED = (
-    "otp.core.frames",
+    "otp.core.protocol.frames",
     "otp.node.node",
     "otp.node.resume",
     "otp.node.wiring",

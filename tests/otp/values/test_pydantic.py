@@ -17,8 +17,8 @@ from typing_extensions import TypedDict
 
 from otp.cli.call import parse_request
 from otp.core import codec
-from otp.core.frames import MSGPACK
 from otp.core.messages import Request
+from otp.core.protocol.frames import MSGPACK
 from otp.durable.classes.state import Loaded, read_object
 from otp.durable.runner import NoLimits, Runner
 from otp.values.decode import converted

@@ -11,7 +11,7 @@ from threading import Thread
 import pytest
 
 from otp.core.errors import Overloaded
-from otp.core.transport import FrameSocket
+from otp.core.network.transport import FrameSocket
 from otp.worker import mailbox as module
 from otp.worker.mailbox import MailroomConnection, flush
 from tests.otp.programs import SECONDS_MAX

@@ -13,7 +13,9 @@ import pytest
 
 import otp
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import (
+from otp.core.messages import Exit
+from otp.core.network.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket
+from otp.core.protocol.frames import (
     BACKLOG,
     CALL,
     CAST,
@@ -36,8 +38,6 @@ from otp.core.frames import (
     Shutdown,
     SignalsReceived,
 )
-from otp.core.messages import Exit
-from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket
 from otp.worker import mailbox
 from otp.worker.process import ExitSignalReceived, Process, ShutdownRequested
 

@@ -10,10 +10,10 @@ from typing import Any, cast
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import ImportBegan, Preload
+from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
-from otp.core.release import Code, Project
+from otp.core.protocol.frames import ImportBegan, Preload
+from otp.core.protocol.release import Code, Project
 from otp.core.tree import WireChild
 from otp.releases.table import Release
 from otp.supervisor.releases import fork_servers

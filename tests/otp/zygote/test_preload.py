@@ -10,7 +10,7 @@ import pytest
 
 import otp
 from otp.core import pickling
-from otp.core.frames import CALL, MSGPACK
+from otp.core.protocol.frames import CALL, MSGPACK
 from otp.spec import encode
 from otp.zygote import child
 

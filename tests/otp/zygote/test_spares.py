@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from otp.core.codec import encode
-from otp.core.frames import Spawn
-from otp.core.reactor import Reactor
-from otp.core.transport import receive_fds
+from otp.core.loop.reactor import Reactor
+from otp.core.network.transport import receive_fds
+from otp.core.protocol.frames import Spawn
 from otp.core.tree import WireChild
 from otp.zygote.spares import JOB_BYTES_MAX, OwnSpares
 

@@ -6,7 +6,7 @@ import math
 from collections import Counter
 
 from otp.core import requests
-from otp.core.slots import slot_of
+from otp.core.protocol.key_slots import slot_of
 from otp.core.states import is_down
 from otp.core.tree import WireChild, walk
 

@@ -8,7 +8,7 @@ from functools import partial
 from types import SimpleNamespace
 
 from otp.cluster.board import Board, Claim
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import ClusterConfig, WireSupervisor
 from tests.otp.updates.simulated_node import FakeReactor, ignore
 from tests.simulation.cluster.checks import Violation, require

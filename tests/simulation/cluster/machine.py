@@ -7,8 +7,8 @@ from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from otp.core.frames import NodeConfig
 from otp.core.messages import KILLED
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import ClusterConfig
 from otp.node.wiring import Parts
 from otp.supervisor.spawner import LEASE_LOST

@@ -15,8 +15,8 @@ import msgspec
 from otp.cluster.board import Board
 from otp.core import requests
 from otp.core.cluster import NodeReport
-from otp.core.frames import Failure
 from otp.core.messages import NORMAL
+from otp.core.protocol.frames import Failure
 from otp.core.tree import (
     HealthConfig,
     PerKeyConfig,

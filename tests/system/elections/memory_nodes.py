@@ -38,7 +38,7 @@ from otp.copies.copy_requests import (
     StartCopy,
 )
 from otp.core import codec
-from otp.core.frames import CAST, ERROR, HELLO, LANE, REPLY, Envelope, Failure
+from otp.core.protocol.frames import CAST, ERROR, HELLO, LANE, REPLY, Envelope, Failure
 from otp.core.requests import Nodes
 from otp.replication.messages import Record
 from tests.ballot.actors.memory_writer import MemoryWriter

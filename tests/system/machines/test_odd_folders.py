@@ -10,8 +10,8 @@ import ballot.cli
 import otp
 from ballot.cluster.embedded import running_clusters
 from ballot.server.folder import announce
-from otp.client import state_places, systemd_unit
 from otp.client.run_dir import RUNS_DIR
+from otp.client.service import state_folders, systemd_unit
 from otp.core.system.file_systems import not_utf8
 
 LATIN_1 = "caf\udce9"
@@ -96,6 +96,6 @@ def test_a_server_needs_no_home(homeless, tmp_path):
 def test_a_user_without_a_home_has_no_services(homeless, tmp_path, monkeypatch):
     monkeypatch.setattr(systemd_unit, "SYSTEM_FOLDER", tmp_path)
 
-    assert len(state_places.places()) == 1
+    assert len(state_folders.places()) == 1
     with pytest.raises(otp.OtpError, match="set HOME"):
         systemd_unit.user_folder()

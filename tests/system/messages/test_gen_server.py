@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 import otp
+from otp.core.network.transport import FRAME_BYTES_MAX
 from otp.core.requests import ChildInfo, GetDeclared, Reload, StartChild, StartDynamic
-from otp.core.transport import FRAME_BYTES_MAX
 from otp.core.tree import LogFile, WireChild, WireSupervisor
 from otp.spec.diff import digest
 from otp.testing import Start, eventually

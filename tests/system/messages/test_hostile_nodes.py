@@ -14,7 +14,7 @@ import pytest
 
 import otp
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import CALL, HELLO, LANE, PICKLE, REPLY, Envelope
+from otp.core.protocol.frames import CALL, HELLO, LANE, PICKLE, REPLY, Envelope
 from otp.testing import Start
 
 KEY = b"k" * 32

@@ -23,7 +23,7 @@ import otp
 from otp.client.client import Client as Caller
 from otp.client.run_dir import socket_in
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import (
+from otp.core.protocol.frames import (
     CALL,
     CAST,
     DEMONITOR,

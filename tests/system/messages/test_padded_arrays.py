@@ -5,7 +5,7 @@ import pytest
 
 import otp
 from otp.core import codec
-from otp.core.frames import REMOTE, Envelope
+from otp.core.protocol.frames import REMOTE, Envelope
 
 WORDS = ["a" * 20_000, *[""] * 1_000]
 

@@ -13,8 +13,8 @@ import pytest
 import otp
 from otp.cli import certificates
 from otp.core.codec import decode_envelope, encode
-from otp.core.frames import CALL, HELLO, PICKLE, REPLY, TlsPem
-from otp.core.tls import checked_chain, reason, uri_of
+from otp.core.network.node_tls import checked_chain, reason, uri_of
+from otp.core.protocol.frames import CALL, HELLO, PICKLE, REPLY, TlsPem
 from otp.testing import Start
 from tests.support.errors import raises
 from tests.support.ports import free_ports

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 import otp
-from otp.core import marker
+from otp.core.node_files import run_marker
 from tests.system.elections.clusters import ballot
 from tests.system.power.disk import SECONDS_MAX, Disk
 from tests.system.server.servers import Server
@@ -126,7 +126,7 @@ def own_run_dir(machine: Machine) -> Case:
     machine.run_dir /= "run"
     machine.install(WORKER)
     machine.start()
-    yield [f"run/{marker.MARKER}"]
+    yield [f"run/{run_marker.MARKER}"]
     assert machine.start().call("worker", "version") == 1
 
 

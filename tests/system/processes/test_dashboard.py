@@ -12,7 +12,7 @@ from urllib.parse import urlencode, urlsplit
 import pytest
 
 import otp
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.testing import BreakableNode, Start, eventually
 from tests.support.browser import DESKTOP, SECONDS_MAX, TIMEOUTS_ON_DEMAND, check_page
 from tests.support.ports import ports_in_a_row
@@ -47,7 +47,7 @@ class Visitor:
     """Sends requests to the dashboard of a node."""
 
     def __init__(self, node: otp.StartedNode) -> None:
-        mark = marker.read(node.run_dir)
+        mark = run_marker.read(node.run_dir)
         assert mark is not None
         self.url = mark.dashboard
         parts = urlsplit(self.url)

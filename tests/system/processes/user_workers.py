@@ -10,7 +10,7 @@ from unittest import mock
 
 import otp
 from otp.core import codec
-from otp.core.frames import WorkerIgnored
+from otp.core.protocol.frames import WorkerIgnored
 from otp.core.requests import GetChildSpec, StartChild, StartDynamic
 from otp.core.tree import WireChild
 from otp.tasks.runner import UseClaims

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from otp.core.marker import LOGS
+from otp.core.node_files.run_marker import LOGS
 from otp.testing import eventually
 from tests.support.ports import free_ports
 from tests.system.help import PATIENCE_SECONDS, family

@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 import otp
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.testing import eventually
 from tests.system.help import PATIENCE_SECONDS, row
 from tests.system.releases.projects import Project
@@ -88,7 +88,7 @@ def test_another_user_gets_only_the_sources_that_it_could_read(project: Project)
         assert guest.run(text="import vault.keys") == "ModuleNotFoundError"
         process = psutil.Process(row(node, "shop/guest").pid)
         held = [one.path for one in (*process.open_files(), *process.memory_maps())]
-        assert not [path for path in held if marker.CODE in path]
+        assert not [path for path in held if run_marker.CODE in path]
 
 
 DJANGO = """

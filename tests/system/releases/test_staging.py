@@ -272,7 +272,7 @@ def test_json_has_the_note_or_the_refusal(staging, capsys):
 def test_a_frozen_node_may_be_read_but_not_changed(staging, production, monkeypatch, capsys):
     monkeypatch.setattr(own_releases, "NOTE_SECONDS_MAX", 0.01)
     monkeypatch.setattr(own_releases, "ANSWER_SECONDS_MAX", 0.01)
-    monkeypatch.setattr("otp.client.only_node.ROOT_SECONDS_MAX", 0.01)
+    monkeypatch.setattr("otp.client.projects.only_node.ROOT_SECONDS_MAX", 0.01)
     node = psutil.Process(production.node.processes()[0].pid)
     node.suspend()
     try:

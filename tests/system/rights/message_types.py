@@ -11,7 +11,7 @@ import msgspec.inspect as types
 
 import otp
 from otp.core import codec
-from otp.core.frames import CALL, CAST, INFO
+from otp.core.protocol.frames import CALL, CAST, INFO
 from otp.core.requests import NodeRequest, ServiceRequest, SupervisorRequest
 from otp.worker.event_manager import AddHandler
 from otp.worker.sys import SystemRequest, Trace

@@ -7,7 +7,7 @@ from typing import Any
 
 import otp
 from otp.core import codec
-from otp.core.frames import CALL, MSGPACK
+from otp.core.protocol.frames import CALL, MSGPACK
 
 # lmdb imports this at its first use. By then the user is `nobody`, who cannot read a private clone.
 with suppress(ImportError):

@@ -16,8 +16,8 @@ import pytest
 import otp
 from otp.copies.coordination import Coordinator
 from otp.core import codec
-from otp.core.frames import CALL, MSGPACK, REMOTE, Envelope
 from otp.core.messages import NODE
+from otp.core.protocol.frames import CALL, MSGPACK, REMOTE, Envelope
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import lines_of
 from otp.durable.requests import BeginImport, DropCall, GetImport, ListOverdue

@@ -25,7 +25,7 @@ from ballot.server import folder as server_folder
 from ballot.server.folder import open_folder
 from ballot.server.options import ServerOptions, code_of
 from ballot.server.service import server_unit
-from otp.client import systemd_unit
+from otp.client.service import systemd_unit
 from tests.support.ports import ports_in_a_row
 from tests.support.systemd_units import verify_unit
 from tests.system.elections.clusters import Done, ballot
@@ -279,7 +279,7 @@ def test_systemd_accepts_the_unit(run: Serve, folder, tmp_path, system: bool) ->
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 def test_install_with_sudo_leaves_no_files_of_root(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    monkeypatch.setattr("otp.client.service.systemd_unit.SYSTEM_FOLDER", tmp_path)
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
         shutil.chown(folder, "nobody")
         assert ballot("serve", "--dir", folder, *FIRST, "--install").returncode == 0

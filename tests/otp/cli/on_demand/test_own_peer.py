@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from otp.cli.on_demand import relay
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from tests.otp.programs import SECONDS_MAX
 from tests.support.ports import free_ports
 

@@ -24,7 +24,7 @@ from otp.alerts.process import check
 from otp.client.control.status import status
 from otp.client.control_connection import ControlConnection
 from otp.client.finding import find_run_dir
-from otp.core.marker import relay_lock
+from otp.core.node_files.run_marker import relay_lock
 from otp.core.requests import NodeInfo, RestartChild, WhyNotReady
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, is_one_line, run_otp

@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 
 from otp.cli.on_demand import tunnel
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from tests.otp.programs import SECONDS_MAX
 
 

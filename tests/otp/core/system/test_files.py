@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from otp.core import marker
+from otp.core.node_files import run_marker
 from otp.core.system.files import make_folder, replacing, write_file, write_output
 from tests.repository.test_tidy import ROOT, modules
 
@@ -31,7 +31,7 @@ EXCEPTIONS = {
     "ballot/server/backup_target.py": (1, "the restore syncs the whole folder"),
     "ballot/web/base/site_node.py": (1, "a folder for sockets"),
     "ballot/web/office/new_list.py": (1, "temporary"),
-    "otp/client/rehearsal.py": (3, "scratch files of a private node, in a temporary folder"),
+    "otp/cli/upgrade_rehearsal.py": (3, "scratch files of a private node, in a temporary folder"),
     "otp/copies/records.py": (1, "SQLite writes and syncs the file"),
     "otp/copies/scrubber.py": (1, "without this marker, it only scrubs again"),
     "otp/copies/sleeping_files.py": (1, "an empty mark is the same as none"),
@@ -108,5 +108,5 @@ def test_output_goes_through_links_and_to_pipes(tmp_path) -> None:
 
 @pytest.mark.parametrize(("content", "counts"), [(b"", True), (bytes(90), True), (b"mine", False)])
 def test_a_marker_that_a_power_cut_has_emptied_still_counts(tmp_path, content, counts) -> None:
-    (tmp_path / marker.MARKER).write_bytes(content)
-    assert (marker.read(str(tmp_path)) is not None) == counts
+    (tmp_path / run_marker.MARKER).write_bytes(content)
+    assert (run_marker.read(str(tmp_path)) is not None) == counts

@@ -7,9 +7,9 @@ import pytest
 import otp
 from otp.cli import certificates
 from otp.client.start import read_authkey
+from otp.core.network.node_tls import read_tls_files
 from otp.core.system import key_files
 from otp.core.system.key_files import exposure, read_key_file
-from otp.core.tls import read_tls_files
 from otp.mailroom.renewal import RenewingTls
 
 

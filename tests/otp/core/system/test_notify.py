@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.core.reactor import Reactor
+from otp.core.loop.reactor import Reactor
 from otp.core.system import notify
 from otp.core.system.notify import NotifySocket, notify_ready, notify_status
 

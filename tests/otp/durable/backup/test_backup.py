@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 import otp
 from otp.client.keys import CountShards, ListKeys
 from otp.copies.store import Store
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable.backup import importing
 from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.lines import PACKED, lines_of, rows_in

@@ -7,7 +7,7 @@ import pytest
 
 import otp
 from otp.core import codec
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable.requests import ListFailed, SettleFailed
 from otp.durable.rows import Later, State
 from otp.durable.state import commands, failed_calls

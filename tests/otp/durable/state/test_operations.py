@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.client.keys import KeyPage, ListKeys, ListStates, StatePage
-from otp.core.frames import Failure
+from otp.core.protocol.frames import Failure
 from otp.durable import requests as q
 from otp.durable.fit_record import Baseline, FitRecord
 from otp.durable.rows import NEVER, Answer, Call, Later, Remembered, Session, State, encode

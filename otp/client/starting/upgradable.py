@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from otp.client.origin import OTP_VERSION, Origin
+from otp.client.projects.origin import OTP_VERSION, Origin
 from otp.core.requests import Declared
 from otp.spec.tree import NodeOptions
 

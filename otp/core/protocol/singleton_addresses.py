@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from otp.core.slots import slot_of
+from otp.core.protocol.key_slots import slot_of
 
 Place = tuple[str, int]
 """The path of a singleton, and one of its slots as a bit mask."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, cast
 
-from otp.core.containment import Contained, Recover, skip
-from otp.core.reactor import Callback, HasFileno, Reactor, Timer
+from otp.core.loop.containment import Contained, Recover, skip
+from otp.core.loop.reactor import Callback, HasFileno, Reactor, Timer
 
 
 class _Callbacks:

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from otp.core.frames import NodeConfig
+from otp.core.protocol.frames import NodeConfig
 from otp.core.tree import AlertConfig
 
 FAILED_PING: Final = "failed_ping"

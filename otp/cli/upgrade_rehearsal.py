@@ -20,9 +20,9 @@ from otp.client import start
 from otp.client.control.upgrade import outcome_of
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import NODE_DIR
-from otp.core import importer
 from otp.core.errors import OtpError
-from otp.core.frames import NodeConfig
+from otp.core.imports import importer
+from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import NodeInfo, Upgrade
 from otp.core.system.notify import VARIABLE
 from otp.spec.loader import load

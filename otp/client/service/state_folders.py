@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from otp.client import systemd_unit
-from otp.client.other_user import find_account
+from otp.client.service import systemd_unit
+from otp.client.service.other_user import find_account
 from otp.core.errors import OtpError
 from otp.supervisor.state_file import state_folder
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from otp.core.importer import USER_PYTHONPATH
-from otp.core.release import Code
+from otp.core.imports.importer import USER_PYTHONPATH
+from otp.core.protocol.release import Code
 from otp.core.system.typed_paths import absolute
 
 OTP_VERSION: str = sys.modules["otp"].__version__  # an import would reach the layers above

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ssl
 from http.client import HTTPConnection, HTTPSConnection
 
-from otp.core.tcp import by_any_address
+from otp.core.network.tcp import by_any_address
 
 
 def verify_like_curl(context: ssl.SSLContext) -> None:

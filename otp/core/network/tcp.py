@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 if TYPE_CHECKING:
     from http.client import HTTPConnection
 
-    from otp.core.reactor import Reactor
+    from otp.core.loop.reactor import Reactor
 
 HEAD_START_SECONDS: Final = 0.25
 """How long one address of a host is tried alone, before the next one is tried as well."""

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from otp.core.module_objects import say_once
 from otp.core.pickled import Reduced
-from otp.core.script_content import CODE, FIXED
+from otp.core.variables.changes import CODE, FIXED
 
 OBJECTS_MAX = 20_000
 """So many objects of a variable are checked, including its numbers and texts."""

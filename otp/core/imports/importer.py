@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from otp.core import python_path
+from otp.core.imports import python_path
 from otp.core.text import did_you_mean, format_value, is_dotted, is_import_path
 
 OR_OTHER_PYTHON = ", or name another `python` under `node:`"
@@ -148,7 +148,7 @@ def import_module(name: str) -> Any:
         raise LookupError(import_failure(name, error)) from error
 
 
-_PACKAGE = os.path.dirname(os.path.dirname(__file__))
+_PACKAGE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 _IMPORTERS = (__file__, f"{_PACKAGE}/releases/", f"{_PACKAGE}/zygote/")
 """The code that imports modules for the app, and is never the place of their errors."""
 

@@ -30,8 +30,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 if TYPE_CHECKING:
-    from otp.core.frames import Control
-from otp.core.containment import OUT_OF_RESOURCES
+    from otp.core.protocol.frames import Control
 from otp.core.large import (
     FULL_WEIGHT_BYTES,
     SHARED_FILES_MAX,
@@ -42,8 +41,9 @@ from otp.core.large import (
     large_sizes,
     weight,
 )
+from otp.core.loop.containment import OUT_OF_RESOURCES
+from otp.core.loop.reactor import Reactor, require_intact
 from otp.core.pickled import to_plain_frame
-from otp.core.reactor import Reactor, require_intact
 from otp.core.system.file_budget import is_near_limit, spare_descriptor
 from otp.core.system.linux import unread_bytes
 

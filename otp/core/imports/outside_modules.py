@@ -18,8 +18,8 @@ from typing import Any
 
 import msgspec
 
-from otp.core.frames import Place
-from otp.core.python_path import absolute_entries, is_in_site_packages
+from otp.core.imports.python_path import absolute_entries, is_in_site_packages
+from otp.core.protocol.frames import Place
 
 
 def of_program() -> dict[str, Place]:

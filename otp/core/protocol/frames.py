@@ -30,9 +30,9 @@ from typing import Literal
 import msgspec
 
 from otp.core.messages import MESSAGE_BYTES_MAX, NOPROC, Reason
-from otp.core.release import Code
+from otp.core.protocol.release import Code
+from otp.core.protocol.singleton_addresses import SingletonAddresses
 from otp.core.requests import CallStats, Certificates, Metric
-from otp.core.singleton_addresses import SingletonAddresses
 from otp.core.tree import (
     AlertConfig,
     ClusterConfig,
@@ -146,7 +146,7 @@ SIGNALS = LINK_KINDS | {REPLY, ERROR, MOVED, HELLO}
 """The kinds that are never dropped: if the queue is full, its connection is closed."""
 
 ANY_FILES = 1
-"""A flag in the `ref` of a mailroom's HELLO to a local client: see `otp.core.transport`."""
+"""A flag in the `ref` of a mailroom's HELLO to a local client: see `otp.core.network.transport`."""
 ANY_NODE = 1
 """A flag in the `ref` of a client's LANE: it trusts no pickles, so the lane may leave the node."""
 KILL_WITH_TARGET = b"leash"

@@ -1,4 +1,4 @@
-"""The nodes that a certificate is for. Unlike `tls`, this module does not load `ssl`."""
+"""The nodes that a certificate is for. Unlike `node_tls`, this module does not load `ssl`."""
 
 from __future__ import annotations
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from otp.client.other_user import find_account
-from otp.client.volumes import mount_points, mount_unit, required_paths
+from otp.client.service.other_user import find_account
+from otp.client.service.volumes import mount_points, mount_unit, required_paths
 from otp.core.errors import OtpError
 from otp.core.system.files import PUBLIC, make_folder, write_file
 from otp.spec.tree import ChildSpec, Supervisor

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from otp.core.log_names import remove_logs
+from otp.core.node_files.log_names import remove_logs
 from otp.core.system import safe_paths
 from otp.core.system.files import replacing
 
@@ -57,7 +57,7 @@ class Marker(msgspec.Struct, frozen=True):
     file: str = ""
     """The file that `otp run` has read the tree from."""
     is_project: bool = False
-    """Whether `otp run` has found that file by itself: see `otp.client.project`."""
+    """Whether `otp run` has found that file by itself: see `otp.client.projects.project`."""
     scope: str = ""
     """The scope in which `creator` is valid: see `linux.identity_scope`."""
 

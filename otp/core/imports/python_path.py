@@ -11,7 +11,7 @@ import site
 import sys
 from collections.abc import Sequence
 
-_OTP = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+_OTP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _HOME = os.path.dirname(_OTP)
 LIBRARIES = frozenset(
     [

@@ -1,0 +1,11 @@
+"""What is settled when a node starts: how long that may take, where its reports go, and the
+options that it then keeps. `otp.client.start` does the start itself.
+
+MODULES.
+start_limit     how long a program waits for its new node
+report_logging  passes the node's reports to `logging`
+fixed_options   the options that a reload cannot change
+upgradable      whether `otp upgrade` can change them, or only a restart
+"""
+
+from otp.core import former_names as former_names  # delete in 0.12.0

@@ -1,0 +1,11 @@
+"""Finds and imports the user's modules, in the program and in the processes that it starts.
+
+MODULES.
+importer         imports what a tree names as "module:Class"; start here
+python_path      lets a new interpreter find otp and its libraries
+outside_modules  modules that the program has imported from outside `sys.path`
+after_import     adjusts a library once it is imported
+import_limit     how long the imports of a tree may take
+"""
+
+from otp.core import former_names as former_names  # delete in 0.12.0

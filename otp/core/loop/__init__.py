@@ -1,0 +1,9 @@
+"""The event loop of the node, the zygote and the mailroom, and what it does with an exception.
+
+MODULES.
+reactor            waits for descriptors and timers; start here
+containment        keeps an exception in one feature from ending the node
+contained_reactor  a view of the loop that does this for each callback
+"""
+
+from otp.core import former_names as former_names  # delete in 0.12.0

@@ -1,0 +1,15 @@
+"""What the processes of otp say to each other: the formats of messages, and the rules that sender
+and receiver must share. Code that sends them belongs in `otp.core.network`.
+
+MODULES.
+frames               the envelope of each message, and the orders between node, zygote and mailroom;
+                     start here
+direct_calls         calls that bypass the mailroom
+short_path           the limit below which a call takes fewer steps
+release              describes a version of the user's code
+alert_tasks          what a node asks of its alert process
+singleton_addresses  which addresses mean the same process on all nodes
+key_slots            divides the keys of a singleton among nodes
+"""
+
+from otp.core import former_names as former_names  # delete in 0.12.0
