@@ -30,6 +30,9 @@ class Model(Base):
         self.runs += 1
         return gate.wait()
 
+    def think(self) -> int:
+        return sum(range(100_000))
+
     def keep(self, value: Any) -> None:
         self.runs += 1
 

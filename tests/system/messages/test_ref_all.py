@@ -185,6 +185,27 @@ def test_a_waiting_call_starts_when_a_call_to_all_ends(node, gate, threads):
     assert call_the_pool_before(node, gate.open) in reload.result()
 
 
+def test_endless_calls_to_the_workers_own_paths_leave_turns_for_the_pool(node):
+    async def keep_busy(handle):
+        while True:
+            await handle.think()
+
+    async def main():
+        async with otp.aio.connect(run_dir=node.run_dir) as connected:
+            handles = [connected.ref(Model, to, timeout=PATIENCE_SECONDS) for to in MODELS]
+            callers = [asyncio.create_task(keep_busy(handle)) for handle in handles * 20]
+            await handles[-1].where()
+            await handles[-1].where()  # by now, each worker has a backlog
+            try:
+                return await connected.ref(Model, "models", timeout=PATIENCE_SECONDS).where()
+            finally:
+                for caller in callers:
+                    caller.cancel()
+                await asyncio.gather(*callers, return_exceptions=True)
+
+    assert asyncio.run(main()) in MODELS
+
+
 @pytest.mark.long
 def test_the_command_prints_the_replies_and_names_the_rest(node):
     def call(*words):
