@@ -126,6 +126,8 @@ def _call(arguments: argparse.Namespace) -> int:
     except ValueError as error:
         raise UsageError(str(error)) from None
     arguments.run_dir = run_dir(arguments)
+    if arguments.path.endswith("@*") and not arguments.all:
+        raise OtpError(f"{arguments.path} means every node; add --all")
     with (
         closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client,
         closing(ReleaseModules(arguments.run_dir)),
@@ -163,11 +165,16 @@ def _call_all(client: Client, arguments: argparse.Namespace, request: Any) -> in
         _print_reply(round_.block(*client._blocking_caller(), return_exceptions=False))
     except SomeFailed as failed:
         _print_reply(failed.results)
-        lines = (f"{to}: {type(error).__name__}: {error}" for to, error in failed.errors.items())
-        return complain(FAILURE, *(f"otp call: {line}" for line in lines))
-    except ValueError as error:  # the node's refusal of this kind of child
-        raise UsageError(str(error)) from None
+        return complain(FAILURE, *(_failure_line(*entry) for entry in failed.errors.items()))
+    except ValueError as error:  # the node's refusal
+        raise OtpError(str(error)) from None
     return OK
+
+
+def _failure_line(to: str, error: Exception) -> str:
+    if getattr(error, "to", None) == to and isinstance(error, OtpError):  # its text names that
+        return f"otp call: {error}"
+    return f"otp call: {to}: {type(error).__name__}: {error}"
 
 
 def _is_stream(reply: Any) -> bool:

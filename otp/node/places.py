@@ -11,13 +11,16 @@ from otp.supervisor.supervisor import SupervisorRunner
 EVERY_NODE = "*"
 
 
-def places_of(address: str, supervisors: SupervisorRunner, nodes: Iterable[str]) -> list[str]:
+def places_of(
+    address: str, supervisors: SupervisorRunner, nodes: Iterable[str] | None
+) -> list[str]:
     """Returns the child's address on each node. Raises ValueError if it has no fixed members.
 
-    A child that only other nodes declare gets the benefit of the doubt.
+    A child that only other nodes declare gets the benefit of the doubt. `nodes` is None while
+    this node has not discovered them.
     """
     path, at, node = address.partition("@")
-    spec = supervisors.declared_at(path)
+    spec = supervisors.declared_at(path) if path.strip("/") else supervisors.tree
     if spec is None:  # the workers' addresses begin with the path, not with a name
         named = (child for child in walk(expanded(supervisors.tree)) if child[1].name == path)
         path, spec, _ = next(named, (path, None, None))
@@ -26,12 +29,16 @@ def places_of(address: str, supervisors: SupervisorRunner, nodes: Iterable[str])
         if spec.per_key or spec.durable:
             raise ValueError(f"{path} has one actor per key, so call each key by itself")
         if not (spec.pool or is_replica_group(spec)):
-            raise ValueError(f"{path} is a supervisor; name a pool, replicas or an actor in it")
+            raise ValueError(
+                f"{path or '/'} is a supervisor; name a pool, replicas or an actor in it"
+            )
 
     if node != EVERY_NODE:
         return [f"{path}{at}{node}"]
     if _is_singleton(path, supervisors):  # the other nodes only stand by
         return [path]
+    if nodes is None:
+        raise ValueError("this node has not learned the others from its store; see `otp status`")
     return [f"{path}@{name}" for name in sorted(set(nodes))]
 
 

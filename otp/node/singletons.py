@@ -100,6 +100,11 @@ class SingletonDirectory:
         if self.found_peers:
             self._send(PeersFound(self.found_peers))
 
+    @property
+    def has_members(self) -> bool:
+        """Whether the record store has named the members of the cluster yet."""
+        return self._owners is not None and bool(self._owners.members)
+
     def holders_changed(self, masks: Mapping[str, Mapping[str, bytes]]) -> None:
         """Takes the mailroom's view, so that a link leads to the same process as a call."""
         self._holders = {node: decode_masks(held) for node, held in masks.items()}

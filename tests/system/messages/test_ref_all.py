@@ -142,6 +142,8 @@ def test_what_it_cannot_do_gets_a_clear_error(node):
         (lambda: every(node, "rooms").state(), ValueError, "one actor per key"),
         (lambda: every(node, "rooms@*").state(), ValueError, "one actor per key"),
         (lambda: every(node, "app").state(), ValueError, "is a supervisor"),
+        (lambda: every(node, "/").state(), ValueError, "is a supervisor"),
+        (lambda: every(node, "@*").state(), ValueError, "is a supervisor"),
         (lambda: pickle.dumps(every(node)), TypeError, "belongs to its process"),
     ]:
         with pytest.raises(error, match=text):
@@ -218,7 +220,7 @@ def test_the_command_prints_the_replies_and_names_the_rest(node):
     assert errors == "otp call: models/0: KeyError: 'models/0'\n"
     assert "is a generator" in call("one", "lines")[2]
     code, _, errors = call("rooms", "state")
-    assert (code, "one actor per key" in errors) == (2, True)
+    assert (code, "one actor per key" in errors) == (1, True)
 
 
 # ---------------------------------------------------------------- failures

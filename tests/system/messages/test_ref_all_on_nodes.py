@@ -12,6 +12,7 @@ import pytest
 import otp
 from otp.testing import eventually
 from tests.support.earlier import ROOT, code_of
+from tests.support.ports import free_ports
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.messages.all_workers import Base, Model
 from tests.system.messages.test_frozen_nodes import stop
@@ -122,6 +123,16 @@ def test_the_running_keys_answer_if_only_another_node_declares_them(cluster):
         b.ref(Model, "rooms", key=key).load(2)
 
     assert list(every(a, "rooms@b").load(3).values()) == [2, 2]
+
+
+def test_a_node_that_has_not_discovered_the_others_does_not_pass_for_all(cluster):
+    store = otp.EtcdOptions(endpoints=[f"http://127.0.0.1:{free_ports(1)[0]}"])  # nobody listens
+    options = otp.ClusterOptions(etcd=store, discover=True)
+    a = cluster.start("a", tree=tree(), peers={}, cluster=options)
+
+    with pytest.raises(ValueError, match="has not learned the others"):
+        tell(a, 2)
+    assert versions(a) == {1}
 
 
 @contextmanager
