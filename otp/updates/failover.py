@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from otp.replication.messages import majority
 from otp.telemetry.durable_health import Health, ShardHealth
 
 
@@ -13,7 +12,7 @@ def is_working(health: Health, shard: ShardHealth) -> bool:
 
 def is_changing_writer(health: Health, shard: ShardHealth) -> bool:
     """Whether the shard lacks a writer, but has all that it needs to get one in a moment."""
-    has_majority = len(shard.complete) >= majority(health.copies)
+    has_majority = len(shard.complete) > health.copies // 2
     # A `note` reports trouble with the record store, without which no copy can take over.
     return shard.writer is None and has_majority and not health.note
 
@@ -30,7 +29,7 @@ def stop_problem(health: Health, shard: ShardHealth, store_problem: str, *, rise
     if not health.serves(shard):
         return ""  # there is nothing to lose, and the update may be the repair
     others = {*shard.complete} - {health.node}
-    if len(others) < majority(health.copies):
+    if len(others) <= health.copies // 2:
         return f"{name} needs this copy for its majority ({shard.why_missing})"
     # This node is the writer, and a successor would need the record store to take over.
     if shard.writer == health.node and store_problem:
