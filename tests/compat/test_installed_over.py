@@ -33,6 +33,12 @@ if __name__ == "__main__":
 NODE = "node = otp.start(otp.Supervisor('shop', [otp.ChildSpec('clerk', Clerk)]))"
 EXECUTOR = "otp.ProcessPoolExecutor"
 CASES = {
+    "pool after a bare import": ("pass", "otp.ProcessPool(1, fork=True).apply(square, [2])"),
+    "executor after a bare import": ("pass", f"{EXECUTOR}(1).submit(square, 2).result()"),
+    "node after a bare import": (
+        "pass",
+        f"(node := {NODE[7:]}).ref(Clerk, 'clerk').run(lambda: 4)",
+    ),
     "executor": (EXECUTOR, f"sum({EXECUTOR}(1).map(square, [0, 2], chunksize=2))"),
     "forking executor": (EXECUTOR, f"{EXECUTOR}(1, fork=True).submit(square, 2).result()"),
     "forking pool": ("otp.ProcessPool", "sum(otp.ProcessPool(1, fork=True).map(square, [0, 2]))"),
