@@ -222,9 +222,9 @@ class Executor(futures.Executor):
         """Yields `function(item)` for each item, in the order of the items.
 
         With a `chunksize`, a process receives that many items at a time, which is faster for items
-        that take less than a millisecond. A crash still fails only the item that was running. With
-        a `buffersize`, at most that many chunks are read ahead of the results that you have
-        consumed.
+        that take less than a millisecond. A crash still fails only the item that was running,
+        unless you have replaced `submit` on this object. With a `buffersize`, at most that many
+        chunks are read ahead of the results that you have consumed.
         """
         if chunksize < 1:
             raise ValueError("chunksize must be at least 1")

@@ -346,7 +346,7 @@ def _executor_class() -> type[_Executor]:
 
 def _mention_hooks(pool: ProcessPool, context: BaseContext | None) -> None:
     """Names the hooks of a subclass or a context that only the standard pool would call."""
-    ignored_hooks.mention(pool, standard.Pool, _Executor._name)
+    ignored_hooks.mention(pool, ProcessPool.__bases__[0], _Executor._name)
     process = getattr(context, "Process", multiprocessing.Process)
     if getattr(process, "__module__", "") != multiprocessing.Process.__module__:
         ignored_hooks.mention_once(_Executor._name, f"{type(context).__name__}.Process")

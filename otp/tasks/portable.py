@@ -54,7 +54,8 @@ STARTS_MAX = 2
 SMALL_BYTES_MAX = 64 * 1024
 """An `imap` reads fewer items ahead if they are larger."""
 _TICK = _STOP = b""
-"""From a worker: the next item begins, and so does its time limit. To a worker: exit."""
+"""From a worker: the next item or the initializer begins, and so does its time limit.
+To a worker: exit."""
 
 # ---------------------------------------------------------------- in a worker
 
@@ -90,6 +91,7 @@ def _work(pipe: connection.Connection, number: int, setup: _Setup) -> None:
         for name in setup.preload:
             importlib.import_module(name)
         if setup.initializer is not None:
+            pipe.send_bytes(_TICK)
             _run(setup.initializer, setup.initargs, {})
 
     with suppress(EOFError, ConnectionError):  # the program has exited
@@ -218,7 +220,7 @@ class _Worker:
     def _await_start(self) -> None:
         """No call is taken before, so an initializer that waits for ever holds none up."""
         self.is_busy = True
-        (result,) = self._receive(self._start_is_too_late, count=1)
+        (result,) = self._receive(self._start_is_too_late, count=1, since=math.inf)
         if type(result) is Failure:
             raise result.error
         self._follows_crash = False
@@ -241,9 +243,15 @@ class _Worker:
                 call.finish(results)
                 del call, results  # an idle pool must not keep them alive
             if self._pipe.closed:
-                self._follows_crash = True
-                return
+                break
+        self._follows_crash = not self.is_alive()
         self._end(kill=False)
+
+    def is_alive(self) -> bool:
+        """If the program ignores SIGCHLD, `multiprocessing` never learns of an exit."""
+        if hasattr(signal, "SIGCHLD") and signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
+            return not connection.wait([self.process.sentinel], 0)
+        return self.process.is_alive()
 
     def _round_trip(self, call: _Call) -> list[Any] | Failure:
         def is_too_late(waited: float) -> Reason | None:
@@ -257,19 +265,24 @@ class _Worker:
             with suppress(OSError):  # the wait then tells how the process has exited
                 self._pipe.send_bytes(request)
             try:
-                return self._receive(is_too_late, len(call.rows))
+                return self._receive(is_too_late, len(call.rows), since=time.monotonic())
             except _Exited as exited:
                 raise TaskFailed(task=call.name(), reason=exited.args[0]) from None
         except BaseException as error:  # pickling runs the program's code, in both directions
             return Failure(error)
 
-    def _receive(self, is_too_late: Callable[[float], Reason | None], count: int) -> list[Any]:
-        """Waits for so many results. Raises _Exited, after the end of the process."""
-        since, reason = time.monotonic(), None
+    def _receive(
+        self, is_too_late: Callable[[float], Reason | None], count: int, since: float
+    ) -> list[Any]:
+        """Waits for so many results. Raises _Exited, after the end of the process.
+
+        `is_too_late` gets the time since the last tick, or at first since `since`.
+        """
+        reason = None
         with suppress(EOFError, OSError):
             data = _TICK
             while data == _TICK and reason is None:
-                is_alive = self.process.is_alive()  # first, since a result may precede the exit
+                is_alive = self.is_alive()  # first, since a result may precede the exit
                 if self._pipe.poll(LOOK_SECONDS if is_alive else 0):
                     data, since = self._pipe.recv_bytes(), time.monotonic()
                 elif not is_alive:
@@ -279,7 +292,7 @@ class _Worker:
             return _results(data, count)
 
         if reason is None:  # its pipe closes a moment before it has an exit code
-            self.process.join(EXIT_SECONDS_MAX if self.process.is_alive() else 0)
+            self.process.join(EXIT_SECONDS_MAX if self.is_alive() else 0)
         self._end(kill=True)
         raise _Exited(reason or (KILLED if self._crew.killed_at else _why(self.process.exitcode)))
 
@@ -289,7 +302,7 @@ class _Worker:
         if not kill:
             with suppress(OSError):
                 self._pipe.send_bytes(_STOP)
-        while self.process.is_alive():
+        while self.is_alive():
             killed_at = self._crew.killed_at or math.inf
             if kill or time.monotonic() > killed_at + EXIT_SECONDS_MAX:
                 self.process.kill()
@@ -353,6 +366,8 @@ class _Crew:
     def check_open(self) -> None:
         if self.is_closed:  # programs know these words of the standard pool
             raise RuntimeError("cannot schedule new futures after shutdown")
+        if self.is_executor and _exiting.is_set():
+            raise RuntimeError("cannot schedule new futures after interpreter shutdown")
 
     def is_done(self) -> bool:
         return self.is_closed and not self._calls
@@ -366,7 +381,7 @@ class _Crew:
         with self._changed:
             worker.is_busy = False
             self.wait_for_call()
-            if not self._calls or not worker.process.is_alive():
+            if not self._calls or not worker.is_alive():
                 return None
             worker.is_busy = True
             return self._calls.popleft()
@@ -441,7 +456,7 @@ class ProcessPoolExecutor(futures.ProcessPoolExecutor):
             raise TypeError("initializer must be a callable")
         if isinstance(preload, str):
             raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
-        ignored_hooks.mention(self, futures.ProcessPoolExecutor, self._name)
+        ignored_hooks.mention(self, ProcessPoolExecutor.__bases__[0], self._name)
 
         self._max_workers = _count("max_workers", max_workers) or cpu_count()
         seconds = None if call_timeout is None else float(call_timeout)
@@ -562,10 +577,12 @@ def _settle(future: futures.Future[Any], results: list[Any]) -> None:
 
 
 _crews: weakref.WeakSet[_Crew] = weakref.WeakSet()
+_exiting = threading.Event()
 
 
 def _finish_all() -> None:
     """Waits for the calls of executors at the program's end. A pool terminates itself later."""
+    _exiting.set()
     crews = [crew for crew in _crews if crew.is_executor]
     try:
         if getattr(sys, "last_type", None) is not KeyboardInterrupt:
@@ -578,5 +595,7 @@ def _finish_all() -> None:
             crew.join()
 
 
+if hasattr(os, "register_at_fork"):  # the exit of a forked child must not kill its parent's workers
+    os.register_at_fork(after_in_child=_crews.clear)
 # As `concurrent.futures` does: handlers of `atexit` do not run in processes of `multiprocessing`.
 threading._register_atexit(_finish_all)  # type: ignore[attr-defined]

@@ -58,7 +58,8 @@ class ProcessPoolExecutor(Executor, futures.ProcessPoolExecutor):
             if not isinstance(count, SupportsIndex | None):
                 raise TypeError(f"{name} must be an integer, not {count!r}")
 
-        ignored_hooks.mention(self, futures.ProcessPoolExecutor, ProcessPoolExecutor._name)
+        # By now, the program may have put a mock or our class under the name of that base.
+        ignored_hooks.mention(self, ProcessPoolExecutor.__bases__[-1], ProcessPoolExecutor._name)
 
         # A program that asks for "fork" may have no guard, or set its variables below it.
         is_fork = mp_context is not None and mp_context.get_start_method() == "fork"

@@ -10,10 +10,12 @@ import signal
 import sys
 import threading
 import time
+import warnings
 from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import otp
 
@@ -244,6 +246,66 @@ def wrong_arguments_raise_at_once():
         ({"preload": "wave"}, "TypeError"),
     ]:
         assert outcome(otp.ProcessPoolExecutor, **options) == error, options
+
+
+@case
+def the_standard_names_may_be_mocked():
+    kinds = otp.ProcessPoolExecutor, otp.ProcessPool
+    with (
+        mock.patch("concurrent.futures.ProcessPoolExecutor"),
+        mock.patch("multiprocessing.pool.Pool"),
+        kinds[0](1) as executor,
+        kinds[1](1, fork=False) as pool,
+    ):
+        assert executor.submit(int).result() == pool.apply(int) == 0
+
+
+@case
+def a_thread_cannot_submit_after_the_programs_end():
+    def late():
+        threading.main_thread().join()
+        assert outcome(executor.submit, int) == "RuntimeError"
+
+    executor = otp.ProcessPoolExecutor(1)
+    threading.Thread(target=late).start()
+
+
+@case
+def sigchld_may_be_ignored():
+    if hasattr(signal, "SIGCHLD"):
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    with otp.ProcessPoolExecutor(1) as executor:
+        assert outcome(executor.submit(work, "crash").result) == "TaskFailed"
+        assert executor.submit(int).result() == 0
+
+
+@case
+def the_exit_of_a_forked_child_spares_the_workers():
+    if "fork" not in multiprocessing.get_all_start_methods():
+        return
+    warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
+    with otp.ProcessPoolExecutor(1) as executor:
+        call = executor.submit(wait_until, Path("forked").exists)
+        wait_until(call.running)
+        child = multiprocessing.get_context("fork").Process()
+        child.start()
+        child.join()
+        Path("forked").touch()
+        assert call.result() is None
+
+
+@portable
+def a_successor_of_an_idle_worker_does_not_hold_up_the_shutdown():
+    os.mkdir("a")
+    with otp.ProcessPoolExecutor(1, initializer=take_device) as executor:
+        executor.submit(int).result()
+        (worker,) = multiprocessing.active_children()
+        worker.kill()
+        wait_until(lambda: not worker.is_alive())
+        call = executor.submit(int)
+        wait_until(Path("waits").exists)
+        executor.shutdown(cancel_futures=True)
+    assert call.cancelled()
 
 
 @portable

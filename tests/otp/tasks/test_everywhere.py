@@ -77,7 +77,9 @@ def test_a_common_promise(python, name):
 @other_systems
 @pytest.mark.parametrize("name", NAMES["PORTABLE"])
 def test_a_difference(python, name):
-    assert run(python, PROGRAM, name) == ""
+    output = run(python, PROGRAM, name)
+
+    assert "in its initializer" in output if "successor" in name else output == ""
 
 
 LIKE_THE_STANDARD_POOL = """
