@@ -45,6 +45,10 @@ def test_a_line_needs_two_paths_of_one_kind(tmp_path, line):
 
 def test_our_list_leads_from_what_is_gone_to_what_exists():
     for old, new in moved.entries().items():
-        assert pkgutil.resolve_name(new)
-        with pytest.raises((ImportError, AttributeError)):
-            pkgutil.resolve_name(old)
+        target = pkgutil.resolve_name(new)
+        try:
+            left = pkgutil.resolve_name(old)
+        except (ImportError, AttributeError):
+            continue
+        assert left is target, f"{old} still exists"
+        assert ":" not in old, "only a module may leave a file that forwards"

@@ -106,6 +106,13 @@ CASES: list[tuple[type[OtpError], dict[str, Any], type[BaseException], str]] = [
         "call Shop.pay: the hook Tenant.run failed (KeyError: 1); the method has already run",
     ),
     (
+        errors.SomeFailed,
+        {"what": "call Model.load", "results": {"m/0": 1}, "errors": dict.fromkeys("abcdefg")},
+        OtpError,
+        "call Model.load failed for a (NoneType), b (NoneType), c (NoneType), d (NoneType), "
+        "e (NoneType), and 2 more; 1 succeeded",
+    ),
+    (
         errors.StreamClosed,
         {"to": "model", "seconds": 60.0},
         OtpError,

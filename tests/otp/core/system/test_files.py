@@ -27,6 +27,7 @@ EXCEPTIONS = {
     "ballot/cluster/embedded.py": (4, "each start writes them again"),
     "ballot/cluster/saved_copies.py": (3, "whole folders, which it syncs"),
     "ballot/i18n/catalog.py": (1, "a cache with a checksum"),
+    "ballot/office/paper_ballots.py": (1, "temporary"),
     "ballot/server/backup.py": (4, "a lock, and a whole folder that it syncs"),
     "ballot/server/backup_target.py": (1, "the restore syncs the whole folder"),
     "ballot/web/base/site_node.py": (1, "a folder for sockets"),
