@@ -42,7 +42,7 @@ from otp.worker.registry import decode_entries
 from otp.worker.sys import GetState
 from otp.worker.task import SUPERVISOR
 
-# A program that loaded 0.7.0 before an upgrade on disk lacks this constant.
+# A program that loaded 0.7.0 before an upgrade on disk lacks this constant. Delete in 0.11.0.
 DEFAULT_LOG: str = getattr(blocking_start, "DEFAULT_LOG", "none")
 
 Ask = Callable[[str, Any], Awaitable[Any]]

@@ -51,7 +51,7 @@ from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.reducers.random_generators import GENERATORS, reduce_generator
 from otp.core.script import MAIN, Need, Program
 
-# A process that loaded 0.7.0 before an upgrade on disk lacks the faster class.
+# A process that loaded 0.7.0 before an upgrade on disk lacks the faster class. Delete in 0.11.0.
 _Chain = getattr(pickled, "ReducerChain", ChainMap)
 
 _NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")

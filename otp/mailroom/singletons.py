@@ -46,6 +46,7 @@ from otp.mailroom.endpoint import CallKey, Endpoint, Outbox, call_deadline
 from otp.mailroom.holding import HeldMessages
 
 # An older mailroom may load this file after an upgrade on disk. It has its own network code.
+# Delete in 0.11.0.
 if TYPE_CHECKING:
     from otp.mailroom.network.other_nodes import OtherNodes
 

@@ -54,7 +54,7 @@ def start(
     *,
     who: str,
     worker_name: str,
-    limits_initializer: bool = False,  # a running program of 0.8.0 does not pass it
+    limits_initializer: bool = False,  # a running 0.8.0 does not pass it. Delete in 0.12.0
 ) -> ForkedPoolThread:
     """Forks the program for a `task_pool`. Returns its thread, unstarted. Raises StartError.
 

@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+RELEASES_SPARED = 3
+"""A running process of so many earlier releases survives an installation over it."""
 PATH = re.compile(r"(otp|ballot)\.[\w.]+(:[\w.]+)?")
 COMPUTED_IMPORT = re.compile(r'import_module\(f"([\w.]+\.)\{')
 """Any string in the same file may complete such a prefix."""

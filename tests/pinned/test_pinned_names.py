@@ -88,6 +88,15 @@ def test_pinned_paths_are_unchanged():
     assert not changed, "Other versions need these paths:\n" + "\n".join(changed)
 
 
+def test_no_module_that_must_stay_is_listed_as_expiring():
+    def modules(text):
+        return set(re.findall(r"^[\w.]+", text, re.MULTILINE))
+
+    lasting, expiring = (LISTS / "paths.txt").read_text().split("# Only imported late")
+
+    assert modules(lasting) & modules(expiring) == set()
+
+
 def assert_pinned(values):
     missing = sorted({*map(path_of, values)} - {*entries("paths.txt")})
     assert not missing, "Add to tests/pinned/paths.txt:\n" + "\n".join(missing)

@@ -13,8 +13,9 @@ import pytest
 import otp
 from otp.cli import certificates
 from otp.client.run_dir import RUNS_DIR
+from otp.core.former_names import MOVED
 from tests.compat.releases import releases
-from tests.pinned.late_imports import late_imports
+from tests.pinned.late_imports import RELEASES_SPARED, late_imports
 from tests.support.earlier import ROOT, code_of
 from tests.support.ports import free_ports
 
@@ -78,9 +79,9 @@ def test_late_imports_are_those_in_functions_and_strings(tmp_path):
     }
 
 
-@pytest.fixture(params=releases()[releases().index("62d5aa28") :])
+@pytest.fixture(params=releases()[-RELEASES_SPARED:])
 def installed(request, tmp_path):
-    """The code of each release since 0.5.0, whose nodes may still be running."""
+    """The code of each release whose running processes we still care for."""
     return code_of(request.param, tmp_path)
 
 
@@ -103,6 +104,39 @@ def test_all_that_a_release_imports_late_is_pinned(installed):
     # The list has only modules, but the old code also needs the names that it imports from them.
     for path in sorted(paths):
         pkgutil.resolve_name(path)
+
+
+MIXED = """
+import importlib, os, sys
+
+moved = dict(word.split("=") for word in sys.argv[1:])
+former = {old: importlib.import_module(f"otp.{old}") for old in moved}
+os.rename("otp", "replaced")
+os.rename("upgrade", "otp")
+importlib.invalidate_caches()
+importlib.import_module("otp.core.loop")
+for old, new in moved.items():
+    assert importlib.import_module(f"otp.{new}") is former[old], old
+"""
+
+
+@pytest.mark.long
+def test_a_process_of_a_release_loads_no_moved_module_twice(installed):
+    """Delete in 0.12.0, like the next test."""
+    shutil.copytree(ROOT / "otp", installed / "upgrade")
+    moved = [
+        f"{old}={new}"
+        for old, new in MOVED.items()
+        if (installed / f"otp/{old.replace('.', '/')}.py").exists()
+    ]
+
+    command = [sys.executable, "-c", MIXED, *moved]
+    subprocess.run(command, cwd=installed, check=True, timeout=WAIT_SECONDS_MAX)
+
+
+def test_each_package_with_moved_modules_imports_their_former_names():
+    for package in {new.rpartition(".")[0] for new in MOVED.values()}:
+        assert hasattr(pkgutil.resolve_name(f"otp.{package}"), "former_names"), package
 
 
 class OldNode:

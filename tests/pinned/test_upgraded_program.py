@@ -1,4 +1,7 @@
-"""A program of 0.7.0 and its workers load today's modules after an upgrade on disk."""
+"""A program of 0.7.0 and its workers load today's modules after an upgrade on disk.
+
+Delete in 0.11.0.
+"""
 
 import json
 import os

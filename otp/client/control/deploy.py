@@ -93,7 +93,9 @@ class Deployment:
         self._notes: list[str] = []
         self.request: Deploy | Rollback
         if is_rollback:
-            if is_guessed:  # a program that loaded 0.7.0 before an upgrade has not checked yet
+            # A program that loaded 0.7.0 before an upgrade on disk has not checked yet.
+            # Delete in 0.11.0.
+            if is_guessed:
                 require_own_node(control)
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return

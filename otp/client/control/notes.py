@@ -116,7 +116,8 @@ def _way_to_version(control: ControlConnection | None, declared: Declared, versi
         return RESTART
     try:
         from otp.client.control.upgrade import way_to_version
-    except ImportError:  # a program of 0.8.0 has loaded this file late, and has no such requests
+    except ImportError:
+        # A program of 0.8.0 has loaded this file late, and has no such requests. Delete in 0.12.0.
         return USE_UPGRADE
     return way_to_version(control, declared, version)
 

@@ -3,6 +3,8 @@
 Its first received handle imports today's `sent_handles`, but its clients and actors are still the
 old ones. Those offer no lookup, so this module reads their private attributes, which can no longer
 change. It is never used with today's classes.
+
+Delete in 0.11.0, with the branches that use it.
 """
 
 from __future__ import annotations
