@@ -466,7 +466,8 @@ class Commands:
         if command.actor == SCHEDULE and self._has_codes:
             return m.Refused("not_authorized", f"the actor name {SCHEDULE!r} is reserved")
 
-        # R10: a retry is recognized before the rules see it. They might refuse it by now.
+        # A client that got no answer sends its command again, and the rules might refuse it by now.
+        # So a retry is recognized first, and gets the original answer (R10 in `otp.replication`).
         digest = m.payload_hash(command)
         if isinstance(digest, m.Refused):
             return digest
@@ -488,7 +489,9 @@ class Commands:
             self._confirm(partial(answers.put, number), recorded)
             return None
 
-        # R12: a refusal has no entry whose commit would prove that this is still the writer.
+        # Another writer may have taken over unnoticed, so the rules may have seen an old state. A
+        # commit would reveal that, but a refusal adds nothing to the log. So it waits until the
+        # followers confirm this writer (R12 in `otp.replication`).
         decision = self._apply_rules(command, now_ms, digest)
         if isinstance(decision, m.Refused):
             self._confirm(partial(answers.put, number), decision)

@@ -39,7 +39,8 @@ SAME_MEMBER: Final = NewOwner(keeps_proxy=True)
 def box_problem(view: VoteState, box: int, closes: int, now: int) -> str:
     """Returns why a box cannot be set aside, or nothing. Times are in ms since 1970.
 
-    Each writer sees only its own question, so it would miss that another has counted this box.
+    Each question of a vote is an election of its own, and does not know whether the box has been
+    entered for another question. Only the site sees all of them, so it has to check this.
     """
     is_counted = any(each.paper_ballots.counted_at for each in view.questions.values())
     if is_counted or any(isinstance(each.gist, m.CountSlips) for each in view.requests):

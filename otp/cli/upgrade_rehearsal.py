@@ -1,7 +1,8 @@
 """Rehearses an upgrade on a private node, so that a broken version fails there.
 
-Once the zygote has followed a real node, a crash of the new version would kill all programs. So
-the new version first hands one program over to itself, with all that a program can bring along.
+In a real upgrade, the node and then its zygote execute the new version. From then on, a crash of
+that version would kill all programs. So it first starts a node of its own, and upgrades that node
+to the same version. One test program, with a socket, a readiness check and output, must survive.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ STEP_SECONDS_MAX = 30.0
 """The limit for the private node's start, and again for its handover."""
 STOP_SECONDS_MAX = 10.0
 LIFE_SECONDS_MAX = 180.0
-"""The program exits after this time, or with this process. It is `essential`, so its node does."""
+"""The test program exits after this time, or when this process does. It is `essential`, so the
+private node then stops too, even if this command was killed."""
 FOLDER_CHARS_MAX = 50
 """A longer folder would leave no room for the names of sockets."""
 

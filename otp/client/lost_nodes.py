@@ -32,7 +32,11 @@ def require_none_lost(homes: Iterable[str], name: str | None) -> None:
 
 
 def _lost_run_dir(pid: str, homes: Collection[str]) -> str:
-    """A node keeps its run directory open from the moment it listens: see `marker.lock`."""
+    """Returns the deleted run directory of the node with this pid, or "".
+
+    A node keeps that directory open from the moment it listens (`run_marker.lock`), so /proc still
+    shows its path.
+    """
     process = f"/proc/{pid}"  # each `otp run` reads all of these, and pathlib is slow
     with suppress(OSError):
         if os.stat(process).st_uid != os.geteuid():

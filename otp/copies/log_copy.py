@@ -284,7 +284,7 @@ class LogCopy(ABC):
         if isinstance(self.machine, WriterMachine) and self.machine.phase == "serve":
             self.commands.run_turn(self._host.clock_ms())
 
-            # First, since the other inputs may reduce the capacity.
+            # The proposals go first: they fit the present capacity, which other inputs may reduce.
             proposals = self.commands.inputs(self.machine.capacity)
             self._inputs[:0] = proposals
             if any(isinstance(item, r.Propose) for item in proposals):

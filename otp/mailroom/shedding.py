@@ -25,7 +25,9 @@ FRESH_SHARE = 0.1
 """A call that has waited for less than this share of its timeout always starts. So the pool keeps
 measuring, and notices when calls become faster."""
 PATIENCE_FACTOR = 2.0
-"""A lost call shows overload only for calls with up to this multiple of its timeout."""
+"""Callers of one pool may have very different timeouts, and losing a call of 0.1 s says nothing
+about calls that can wait a minute. So after a loss, the pool counts as overloaded only for calls
+whose timeout is at most this factor times that of the lost call."""
 SLOW_QUANTILE = 0.9
 MARGIN_FACTOR = 1.2
 """A call is likely to finish if it has this multiple of the duration at `SLOW_QUANTILE`."""

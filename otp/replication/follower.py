@@ -259,7 +259,8 @@ class FollowerMachine:
             self._join_early(message, now)
             return False
         if message.epoch >= self.copy.promised + RECOVERY_EPOCHS:
-            # R16: a person has continued the log, perhaps without what this copy has.
+            # Such a jump of the epoch means that an operator has recovered the log, perhaps without
+            # entries that this copy has. So the copy reads the record before it obeys (R16).
             if now - self._asked_at >= r.GAP_SECONDS:
                 self._get_record(now)
             return False

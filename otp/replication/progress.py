@@ -208,10 +208,12 @@ class Followers:
     def append(self, prev: EntryId, entry: Entry, *, is_barrier: bool) -> None:
         """Saves a new entry, and sends it to the followers that have all entries before it.
 
-        R1: it is sent first, so that all disks work at the same time. No acknowledgement is read
-        before the step ends, and a writer that crashes in between never continues its epoch (R2).
-        The barrier goes to all followers, and is saved first: until then, the next process on this
-        node would accept a repeated `HandOver` of the same epoch.
+        An ordinary entry is sent before it is saved, so that all disks work at the same time (R1 in
+        `otp.replication`). That is safe: no acknowledgement is read before the step ends, and a
+        writer that crashes in between never continues its epoch (R2).
+
+        The barrier, a writer's first entry, goes to all followers, and is saved first. Until it is,
+        the next process on this node would accept a repeated `HandOver` of the same epoch.
         """
         to = []
         for node, follower in self.progress.items():

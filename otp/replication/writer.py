@@ -452,7 +452,11 @@ class WriterMachine:
             self._round_trip.position = 0  # it would time the start of new copies
 
     def _advance(self, now: float) -> None:
-        """Commits what a majority holds, from the barrier on, and confirms reads."""
+        """Commits the entries that a majority of copies holds, and confirms reads.
+
+        A new writer's first entry is its barrier. Until a majority has that one, another writer
+        could still replace the entries before it, so nothing is committed (R5).
+        """
         held = self.followers.held_by(self._needed)
         if 0 < self._round_trip.position <= held:
             self._round_trip.position = 0

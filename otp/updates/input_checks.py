@@ -49,7 +49,8 @@ class InputChecks:
                 continue
             declared = _variables(member.spec)
             is_other = _variables(process.spec) != declared
-            # The process has other values than the tree, while the file agrees with the tree again.
+            # The process started while its env file was changed, and the file has since been
+            # restored. The disk shows no difference now, but the process still has those values.
             if is_other and self._variables_on_disk(member.spec, process.release) == declared:
                 return True
         return False

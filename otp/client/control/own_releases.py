@@ -52,7 +52,11 @@ class WrongNode(OtpError):
 
 
 class _Mismatch(msgspec.Struct, frozen=True):
-    """A project's `links`, none of which is `node_link`. `is_copy`: their roots are the same."""
+    """The node deploys from `node_link`, but the project's tree file names other `links`.
+
+    `is_copy` is true if that file may describe the node's tree all the same, judging by the id of
+    the root. Staging and production are such copies of one project.
+    """
 
     links: list[str]
     node_link: str

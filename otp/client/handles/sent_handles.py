@@ -48,7 +48,10 @@ def _blocking_ref(socket: str, server: gen_server.GenServer | None) -> Callable[
 
 
 def _awaiting_ref(socket: str, server: Any) -> Any:
-    """Does the same for asyncio. An actor's connection serves only that actor's event loop."""
+    """Like `_blocking_ref`, for a handle whose calls are awaited.
+
+    An actor's own connection works only in that actor's event loop. Any other loop needs a client.
+    """
     import asyncio
 
     try:

@@ -1,6 +1,10 @@
-"""Decides whether a command inside a project may use the only node, which runs another file.
+"""Decides whether a command may use the only running node, if that runs another tree file.
 
-`judge` decides, and `verdict_for` gathers its facts. An unknown value never causes a refusal.
+Someone types `otp stop` inside a project. One node is running, but it was started from a file
+outside that project. The file may be a deployed copy of the project's own, or belong to something
+else, which the command must not touch.
+
+`verdict_for` gathers the facts, and `judge` decides. An unknown value never causes a refusal.
 """
 
 from __future__ import annotations
@@ -56,7 +60,8 @@ def _judge(node: OnlyNode, tree: LiteralTree) -> Verdict:
     if tree.id and tree.name and (tree.id, tree.name) == (node.root, node.name):
         return Verdict.USE
 
-    # --name may have renamed the node of another release.
+    # In these cases the node may be the project's even if its name or root differs. For example,
+    # another release may have been started with --name.
     if not node.has_project_file or node.is_other_release or node.works_in_project:
         return Verdict.USE_AND_SAY
     if _differ(tree.id, node.root) or _differ(tree.name, node.name):
@@ -77,7 +82,8 @@ def verdict_for(run_dir: str, mark: Marker, file: str) -> Verdict:
     if not root and len(theirs) == 1:
         root = theirs[0].id
 
-    # Folders of two customers may have numbers too, so the files must agree as well.
+    # Sibling folders with numbers look like releases of one project, but may belong to two
+    # customers. So the two files must also have the same ids and names.
     is_beside = are_releases(os.path.dirname(file), os.path.dirname(mark.file))
     is_alike = [(one.id, one.name) for one in trees] == [(one.id, one.name) for one in theirs]
 
@@ -92,7 +98,10 @@ def verdict_for(run_dir: str, mark: Marker, file: str) -> Verdict:
 
 
 def _root_and_cwd(run_dir: str) -> tuple[str, str]:
-    """Asks the node, since its file may have variables or several trees, or may have changed."""
+    """Returns the id of the node's root and its working directory. Each is "" if unknown.
+
+    The node is asked, since its file may have variables or several trees, or may have changed.
+    """
     root = cwd = ""
     with suppress(OtpError, OSError), closing(ControlConnection.of(run_dir)) as control:
         root = control.ask(GetDeclared(), timeout=ROOT_SECONDS_MAX).tree.id

@@ -65,7 +65,9 @@ def wanted_by(
     """Returns the default folder for a new node, or "" if it has a `dir` or writes no files."""
     if not needs_default_folder(options.logs):
         return ""
-    # A name that comes from the folder may change with each release, and a service lacks it.
+    # A project's node without a name of its own is named after its folder. That name may change
+    # with each release, and the same tree has the default name as a service. To keep its logs in
+    # one place, the folder is chosen by the default name.
     written = (tree.node or NodeOptions()).name
     if is_project and written == NodeOptions().name and options.name == name_for(file):
         options = msgspec.structs.replace(options, name=written)
@@ -94,7 +96,8 @@ def project_of(file: str, release: str | None = None) -> str:
 def claim(wanted: str, run_dir: str, options: NodeOptions, file: str) -> str:
     """Creates the log folder of a new node, and returns it. Raises StartError.
 
-    It is `wanted`, which the marker names, or has a number added while another node uses that one.
+    The marker in `run_dir` already names the folder `wanted`. If another node is using that one,
+    this node gets the same name with a number added, and its marker is corrected.
     """
     owner = Owner(options.name, project_of(file, options.release), file, run_dir, os.getpid())
 
@@ -104,7 +107,8 @@ def claim(wanted: str, run_dir: str, options: NodeOptions, file: str) -> str:
         return StartError(who=f"node {options.name}", reason=reason)
 
     is_inside = Path(os.path.realpath(wanted)).is_relative_to(os.path.realpath(owner.project))
-    # Any other link may be a home folder, which does contain the state folder.
+    # Logs inside a release would be left behind by the next deploy. But a project that is a link is
+    # not always a release: it may be a home folder, which rightly has the state folder.
     is_release = options.release or os.path.basename(owner.project) == "current"
     if is_inside and is_release and os.path.islink(owner.project):
         raise failure("the state folder is inside the release")

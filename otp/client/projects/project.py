@@ -89,7 +89,11 @@ def name_for(file: str) -> str:
 
 
 def require_not_running(file: str, *, is_project: bool) -> None:
-    """Raises OtpError if `otp run` with FILE and without it would run one tree twice."""
+    """Raises OtpError if a node already runs this file, and either node is that of a project.
+
+    `otp run` names its node after the folder, and `otp run FILE` does not. The two names would not
+    collide, so the same tree would run twice.
+    """
     for node, mark in _marked(running()):
         if (is_project or mark.is_project) and is_same(mark.file, file):
             text = f"{file} is already running as node {node.name}"
@@ -123,10 +127,11 @@ def own_node(file: str = "") -> FoundNode | None:
 
 
 def choose_unnamed(file: str = "", say: Callable[[str], object] = lambda text: None) -> FoundNode:
-    """Returns the node of a command that names none: `own_node`, or else the only one.
+    """Returns the node for a command that names none: `own_node`, or else the only running node.
 
-    If the only one belongs to another project, returns this project's node that has died, or raises
-    OtpError. If that is uncertain, `say` gets a line about the node. Raises OtpError if none runs.
+    That only node may belong to another project. Then this returns the node of this project that
+    has died, or raises OtpError if there is none. If the owner is uncertain, it returns the running
+    node, and passes a note about it to `say`. Raises OtpError if no node runs.
     """
     if own := own_node(file):
         return own

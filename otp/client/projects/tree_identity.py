@@ -71,7 +71,11 @@ def _literal(node: Node, *keys: str) -> str:
 
 
 class _UnknownVariables(Mapping[str, str]):
-    """Has every variable, so that no default of `${NAME:-default}` passes for a literal."""
+    """An environment in which every variable is set, to `_UNKNOWN`.
+
+    With an empty one, `${NAME:-default}` would become its default and look like a literal value,
+    although the node may have had that variable.
+    """
 
     def __getitem__(self, name: str) -> str:
         return _UNKNOWN

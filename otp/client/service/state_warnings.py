@@ -1,6 +1,8 @@
-"""Warns of places in which a node's lasting logs or saved state would not last.
+"""Warns if a node would lose its production logs or its saved state.
 
-The folders stay where they are, since an earlier version may have left files there.
+A folder in memory is empty after a reboot, and a relative path leads elsewhere after a start from
+another folder. The node only warns, and does not choose a better folder, since an earlier version
+may have left files in this one.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
             *(f"RequiresMountsFor={_quote_path(path)}" for path in required),
             # `WantsMountsFor=` needs systemd 256. The manager of a user cannot mount anything.
             *(f"{key}={wanted}" for key in ("After", "Wants") if system and wanted),
-            # Else five quick failures, such as of a full disk, are the last.
+            # By default, systemd gives up for good after five quick failures, as on a full disk.
             "StartLimitIntervalSec=0",
             *([f"{NODE_NAME_KEY}={_verbatim(self.node_name)}"] if self.node_name else []),
             "",
@@ -230,7 +230,10 @@ def _escape(text: str) -> str:
 
 
 def _description(text: str) -> str:
-    """A line break would start another setting, and a final backslash would swallow the next."""
+    """Makes any text safe as the value of `Description=`.
+
+    A line break would start another setting, and a final backslash would swallow the next line.
+    """
     return _escape(_CONTROL.sub(" ", text).rstrip("\\ "))
 
 

@@ -68,7 +68,11 @@ def fixed_options(options: NodeOptions) -> dict[str, str]:
 
 
 def _cluster_text(cluster: object) -> str:
-    """Leaves out the later fields while they are unset, since 0.4.0 compares and decodes this."""
+    """Returns the option `cluster` as JSON.
+
+    A command of 0.4.0 compares and decodes this text, and does not know the fields that were added
+    later. So those are left out while they are unset.
+    """
     fields = msgspec.to_builtins(cluster)
     for name in _LATER_CLUSTER_FIELDS:
         if isinstance(fields, dict) and not fields.get(name):
@@ -85,7 +89,10 @@ def cluster_of(declared: Declared) -> ClusterOptions | None:
 def option_notes(
     declared: Declared, written: NodeOptions | None, *, applied: Collection[str] = ()
 ) -> list[str]:
-    """Changes in `node:` of the file, apart from those that the caller has `applied`."""
+    """Returns a note for each option under `node:` that differs between the file and the node.
+
+    The caller names in `applied` the options that it has changed itself, which need no note.
+    """
     options = written or NodeOptions()
     changed = [field for field in changed_options(declared, options) if field not in applied]
     if not changed:
@@ -115,18 +122,21 @@ def changed_options(declared: Declared, options: NodeOptions) -> list[str]:
 
 
 def _changed_places(origin: Origin | None, options: NodeOptions) -> list[str]:
-    """Compares `release` and `python` by where they lead."""
+    """Returns which of `release` and `python` lead to another place than those of the node."""
 
     def real(path: str | None) -> str:
         return os.path.realpath(redirected(absolute(path))) if path else ""
 
     release, python = (origin.release, origin.python) if origin else ("", "")
-    # The interpreters of all virtual environments are links to the same file.
+    # The interpreters of all virtual environments are links to the same file, so only their folders
+    # tell them apart.
     pairs = {
         "release": (release, options.release),
         "python": (os.path.dirname(python), os.path.dirname(options.python or "")),
     }
-    is_complete = bool(origin and origin.source)  # else `otp.start` may have had the options
+    # A program may have passed these options to `otp.start`, and not in the tree. So a missing
+    # option is a change only for a node of `otp run`, which has a `source`.
+    is_complete = bool(origin and origin.source)
     return [
         name
         for name, (old, new) in pairs.items()

@@ -39,7 +39,7 @@ class Launch(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, fixed: Mapping[str, str]) -> Launch | None:
-        """Returns None for a node of 0.8.0 or earlier, and for one that is not of `otp run`."""
+        """Reads the entry in `fixed`. Only a node of `otp run` that is newer than 0.8.0 has one."""
         return msgspec.json.decode(fixed[_KEY], type=cls) if _KEY in fixed else None
 
     def as_fixed(self) -> dict[str, str]:

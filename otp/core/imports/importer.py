@@ -26,8 +26,9 @@ USER_PYTHONPATH = "OTP_USER_PYTHONPATH"
 
 
 imports_children = False
-"""True in the zygote, and in a worker while it imports modules. Then no node may start: each of its
-workers would import the same modules, and start another one."""
+"""True in the zygote, and in a worker while it imports modules. A module that starts a node on
+import would do so again in each worker of that node, without end. So no node may start while this
+is set."""
 
 
 def with_python_path(environ: Mapping[str, str] | None = None) -> dict[str, str]:

@@ -92,9 +92,9 @@ def _is_sendable(name: str, place: Place) -> bool:
 
 
 def _is_found(name: str) -> bool:
-    """Whether a worker is to import what it finds by itself, such as an editable install.
+    """Whether a worker can find this module without help, as it does an editable install.
 
-    An installed package of the same name does not count: it is not what the program runs.
+    A package of the same name in site-packages does not count: the program runs another file.
     """
     for finder in sys.meta_path:
         origin = None if finder is _finder else _origin(finder, name)

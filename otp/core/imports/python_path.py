@@ -97,6 +97,9 @@ def _module_at(folder: str, name: str) -> bool:
 
 
 def _has_another_otp(given: Sequence[str]) -> bool:
-    """A node must run the otp of its program, since their protocol is private."""
+    """Whether these entries of PYTHONPATH lead to another copy of otp than this one.
+
+    That copy must not win: a node has to run the otp of its program, as their protocol is private.
+    """
     folder = next((entry for entry in given if _module_at(entry, "otp")), None)
     return folder is not None and os.path.realpath(f"{folder}/otp") != os.path.realpath(_OTP)

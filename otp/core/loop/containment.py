@@ -1,11 +1,15 @@
-"""Keeps an unexpected exception in the node from costing more than its subject.
+"""Lets a node survive a bug in one of its features.
 
-Every exception ends the node, unless it is raised behind a boundary: `contained` or `converted`.
+An unexpected exception ends the node, and with it all children. That is too high a price for a bug
+in a feature such as metrics. So the node calls a feature inside a boundary, `contained` or
+`converted`, which records the exception and lets the node go on.
+
 A boundary surrounds one call into a feature. The event loop has none, since a single callback may
 serve a probe, a supervisor and the mailroom, and nobody could tell whose state is damaged.
 
-Features call back into the supervisors, the spawner and the mailroom. Those entries are `critical`:
-their exceptions pass all boundaries above them. docs/otp/how-it-works.md has the rules.
+Features call back into the supervisors, the spawner and the mailroom, whose state must stay intact.
+Those entries are marked `critical`: their exceptions pass all boundaries, and end the node.
+docs/otp/how-it-works.md has the rules.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ listener: Callable[[Exception], str] | None = None
 """Records an exception, and returns the problem. Only a running node sets it. Without it, nothing
 is contained, so no unit test and no simulator can overlook an exception."""
 count = 0
-"""How many exceptions it has got."""
+"""How many exceptions have been passed to `listener`."""
 
 
 def is_system_error(error: BaseException) -> bool:
@@ -77,7 +81,7 @@ def _record(error: Exception) -> str:
 
 
 def skip(problem: str) -> None:
-    """Bookkeeping needs no repair."""
+    """The default `Recover`, which does nothing. It suits features that only keep records."""
 
 
 class contained:
@@ -99,9 +103,10 @@ class contained:
 
 
 class converted:
-    """Records an unexpected exception of the block, and raises the first of these classes instead.
+    """Turns an unexpected exception of the block into one that the caller already handles.
 
-    Its handlers then clean up as after any failure.
+    Exceptions of the `expected` classes pass unchanged. Any other is recorded, and the first of
+    those classes is raised in its place. So the caller cleans up as after an ordinary failure.
     """
 
     def __init__(self, *expected: type[Exception]) -> None:
@@ -118,7 +123,8 @@ class converted:
 class Contained(msgspec.Struct, frozen=True):
     """A function behind a boundary, which returns None after an exception.
 
-    Equal ones count as one, as in `Reactor.at_end_of_round`.
+    Two wrappers of the same function and `recover` are equal. So `Reactor.at_end_of_round` still
+    recognises a callback that is added twice, and calls it once.
     """
 
     function: Callable[..., Any]

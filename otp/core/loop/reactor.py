@@ -24,7 +24,8 @@ EVENTS_MAX = 1023
 SWEEP_SLACK = 64
 """Cancelled timers are removed when the heap has doubled, and grown by this many more."""
 _PASSING = (errno.ENOMEM, errno.ENOBUFS, errno.ENOSYS)
-"""The kernel lacks memory. The last is left by a tracer that lets go in mid-call."""
+"""Errors after which a system call may work later. The first two mean that the kernel lacks memory.
+ENOSYS occurs if a tracer, such as strace, detaches in the middle of a call."""
 NO_MEMORY_PAUSE_SECONDS = 0.005
 """The pause after a read or write for which the kernel had no memory."""
 WATCH_RETRY_SECONDS = 0.1
@@ -117,7 +118,10 @@ class Reactor:
             raise OSError(errno.ENOMEM, "epoll lacks memory, or `max_user_watches` is too low")
 
     def _control(self, change: Callable[..., None], fd: int, *events: int) -> None:
-        """Changes what epoll watches, now or later. No caller could undo its work half way."""
+        """Changes what epoll watches. If the kernel has no room for that, a timer tries again.
+
+        The error is not raised, since the caller is in the middle of work that it could not undo.
+        """
         if fd in self._unwatched:
             return
         try:
@@ -191,7 +195,11 @@ class Reactor:
         return timer
 
     def _sweep_timers(self) -> None:
-        """Removes cancelled timers. Behind a heartbeat, they would stay for their whole time."""
+        """Removes cancelled timers.
+
+        The loop drops one only when it is the next to expire. While an earlier timer is always
+        pending, as that of a heartbeat is, cancelled ones would pile up until their time.
+        """
         self._timers = [entry for entry in self._timers if entry[2].callback is not None]
         heapq.heapify(self._timers)
         self._sweep_at = 2 * len(self._timers) + SWEEP_SLACK

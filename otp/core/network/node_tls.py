@@ -129,7 +129,7 @@ def names_in(certificate: object, *, patterns: bool) -> NodeNames:
 
 
 def read_tls_files(cert: str, key: str, ca: str) -> TlsPem:
-    """Raises StartError, which names the file."""
+    """Reads a certificate, its key and its authority. Raises StartError, which names the file."""
     paths = tuple(absolute(os.fspath(path)) for path in (cert, key, ca))
     if not all(map(str.isprintable, paths)):  # a node stores only UTF-8, so it cannot watch these
         paths = ("", "", "")

@@ -39,7 +39,7 @@ class Connected(NamedTuple):
 
 
 class Attempts:
-    """The attempts to connect to one host within `seconds`. It has no clock.
+    """The attempts to connect to one host within `seconds`. The caller passes the time as `now`.
 
     Call `advance` when `fileno` is readable, and at the time `due`. Without an event loop, call
     `wait` in between.
@@ -119,7 +119,10 @@ def _is_ipv6(address: Address) -> bool:
 
 
 def _alternating(addresses: Sequence[Address]) -> list[Address]:
-    """Keeps the first address first. A broken route usually silences a whole family."""
+    """Orders the addresses so that IPv6 and IPv4 take turns. The first one stays first.
+
+    A broken route usually silences a whole family, so the next attempt should use the other one.
+    """
     family = _is_ipv6(addresses[0])
     same = [address for address in addresses if _is_ipv6(address) == family]
     others = [address for address in addresses if _is_ipv6(address) != family]

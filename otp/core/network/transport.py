@@ -5,8 +5,9 @@ A frame is a length of 4 bytes, big-endian, and then so many bytes. This format 
 
 The body of a large message is in a file in memory (see `large`). Its frame has the length `~n`, a
 negative number, and comes with the descriptor of the file. Reading descriptors makes each read
-slower (measured: a call, 12 %), so the reader has to know when one comes. The kernel ends a read
-after data with a descriptor. So the last byte of the length comes with one, too: the next read then
+slower (measured: a call, 12 %), so the reader asks for one only after a negative length. But a
+plain read that went on into the frame would lose the descriptor. So the sender also attaches it to
+the last byte of the length. The kernel ends a read after data with a descriptor, so the next read
 begins with the frame.
 
 Versions up to 0.2.0 accept files only for large messages. A mailroom says in its hello that it
@@ -131,7 +132,8 @@ class FrameSocket:
         self._fds_expected = fds
         self._takes_large = large
         self._in = self.buffer = bytearray()
-        """`buffer` only tells what `buffered` does, without the cost of a property."""
+        """Hot paths test whether `buffer` is empty, which is faster than the property
+        `buffered`."""
         self._sends_any_files = any_files
         self._spare = spare_descriptor() if large else None
         self._shared: list[MemoryFile] = []  # those of the next message
@@ -445,7 +447,11 @@ class FrameSocket:
                 self._spare.restore()
 
     def _withdraw(self, transfer: _Transfer) -> None:
-        """Sends the first message without its file, although its length has announced one."""
+        """Sends the first queued message inline, because its file could not be sent.
+
+        The length that announces a file may already be written. So the frame is filled with zeros,
+        which the reader skips, and the whole message follows as an ordinary frame.
+        """
         frame = transfer.frame
         plain = with_length(to_plain_frame(frame))
         rest_of_length = b""

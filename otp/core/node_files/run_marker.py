@@ -1,6 +1,7 @@
 """Records in a marker file which node uses a run directory, and what it created there.
 
-A node and its programs remove nothing else.
+The user may choose a run directory that has other files too. So a node and its programs clean up
+only a marked directory, and remove only the files that they know as their own.
 """
 
 from __future__ import annotations

@@ -17,9 +17,10 @@ COMMAND_SECONDS_MAX: Final = 60.0
 
 
 class AlertTask(msgspec.Struct, frozen=True):
-    """Node to alert process, first. With a `failure`, the process only reports that, and exits.
+    """The first message from a node to its alert process.
 
-    `node` has neither the children nor the authkey.
+    `node` is the node's configuration, without the children and the authkey. If `failure` is set,
+    the process only reports that failure, and exits.
     """
 
     node: NodeConfig

@@ -1,6 +1,8 @@
 """The protocol of handles with `direct=True`, whose calls take a lane.
 
-The mailroom stays in charge, and lends a route for a short time:
+A lane is a connection from a caller straight to an actor. It is faster than the way through the
+mailroom, but only the mailroom knows which process has an address. So it lends that route to the
+caller for a short time:
 
 1. A call through the mailroom is answered. So all earlier messages of its caller have arrived.
 2. The caller asks the mailroom for a `Lease`, and opens a lane to the actor that it names.

@@ -398,7 +398,10 @@ class Preload(Control, frozen=True):
 
 
 class Hold(Control, frozen=True):
-    """Node to zygote, and its answer: only these serials are left, and it waits for a command."""
+    """Node to zygote, during an upgrade: kill all children except those with the `kept` serials.
+
+    The zygote answers with the same message once only those are left, and then waits for a command.
+    """
 
     kept: tuple[int, ...] = ()
 
@@ -513,7 +516,11 @@ class WorkerStarted(Control, frozen=True):
 
 
 class SlowStart(Control, frozen=True):
-    """Worker to node, first: it is not a fork that has all its modules. See `ChildStarted`."""
+    """Worker to node, first: it starts slowly, and `reason` says why.
+
+    A worker is usually a fork that has all its modules. This one has to import some itself, or runs
+    in a new interpreter. The node passes that on in `ChildStarted`.
+    """
 
     method: Literal["import", "interpreter"]
     reason: str
@@ -733,7 +740,11 @@ class JoinPool(Control, frozen=True):
 
 
 class ForgetSymptoms(Control, frozen=True):
-    """Node to mailroom: a slow start has ended, which explains this series' failures and queues."""
+    """Node to mailroom: a worker of this series has become ready after a slow start.
+
+    Calls may have failed or queued up meanwhile. The start explains that, so the mailroom must not
+    take them for signs of trouble.
+    """
 
     series: str
 

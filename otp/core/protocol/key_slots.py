@@ -1,4 +1,8 @@
-"""Divides the keys of a singleton with `per_key` into slots, which the nodes hold (pure)."""
+"""Divides the keys of a singleton with `per_key` into slots (pure).
+
+Each key must run on one node at a time, but there are too many to place them one by one. So a key
+is hashed to a slot, and runs on the node that holds this slot.
+"""
 
 from __future__ import annotations
 

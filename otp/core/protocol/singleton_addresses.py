@@ -15,7 +15,10 @@ Holders = Mapping[str, Mapping[str, int]]
 
 
 class SingletonAddresses(msgspec.Struct, frozen=True):
-    """The singletons of a tree. Senders need them too, since they may not pickle for a singleton.
+    """The singletons of a tree.
+
+    A singleton may be on another node, which refuses pickles. So senders need this too, to choose
+    the encoding of a message.
 
     `names` has the path of the singleton that each `name` belongs to. `with_keys` are the children
     with `per_key` that are singletons, or part of one.

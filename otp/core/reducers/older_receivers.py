@@ -17,8 +17,9 @@ def reduce_newer(
 ) -> tuple[Any, ...]:
     """Returns what `__reduce__` would, to call `function`. Versions up to 0.5 call `older` instead.
 
-    The pickle names the function only as text. It looks for `call_newer` in a module that every
-    version has.
+    A pickle that refers to a function fails to load in a receiver that lacks it. So this one
+    carries the name only as text, in an attribute of `older`. The receiver looks for `call_newer`
+    in `otp.core.pickling`, which every version has. If it finds none, it calls `older`.
     """
     vars(older)["newer"] = function.__module__, function.__name__, arguments
     module = Reduced(script.imported, ("otp.core.pickling",))

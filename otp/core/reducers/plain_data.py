@@ -1,6 +1,8 @@
 """Pickles a script's large containers of plain data, several times as fast as `VariablePickler`.
 
-That class calls Python code for each item, to see whether the item is another variable.
+An item of a container may be another global variable, which must be sent as a reference.
+`VariablePickler` calls Python code for each item to find out. This module pickles without that
+check, and afterwards tests whether it has met such a variable.
 """
 
 from __future__ import annotations
@@ -29,7 +31,8 @@ def dump_plain(value: Any, file: IO[bytes], variables: Sequence[Any]) -> bool:
         pickler.dump(value)
     except (pickle.PicklingError, RuntimeError):  # also if it is too deep, or a thread changes it
         return False
-    # The memo holds each container that was pickled. Reading it would take as long as the dump.
+    # The pickler's memo refers to each container that was pickled, but reading it would take as
+    # long as the dump. So clear it: a variable that loses a reference was part of the value.
     with_memo = [*map(sys.getrefcount, variables)]
     pickler.clear_memo()
     return with_memo == [*map(sys.getrefcount, variables)]

@@ -1,6 +1,8 @@
 """Notices changes inside the value of a script's variable, if that is cheap enough for each call.
 
-The content of a value up to COMPARED_BYTES_MAX is its pickle. That of a larger one is its length.
+A script may change a global list or dict in place, and its workers should then get the new value.
+So before each call, the sender compares the value's `content` with the last one. Up to
+COMPARED_BYTES_MAX, that is its pickle. Of a larger value, only the length is compared.
 """
 
 from __future__ import annotations

@@ -27,9 +27,10 @@ from otp.core.pickled import Reduced
 from otp.core.variables.changes import CODE, FIXED
 
 OBJECTS_MAX = 20_000
-"""So many objects of a variable are checked, including its numbers and texts."""
+"""How many objects of a variable are checked, including its numbers and texts."""
 PLAIN_ITEMS_MAX = 1_000
-"""So many items of a large container of plain data are checked. Its pickler lists no objects."""
+"""How many items of a large container of plain data are checked. `dump_plain` does not list the
+objects that it meets, so the check looks at the container's first items instead."""
 _HARMLESS = FIXED | {frozenset, FunctionType, CodeType, MethodType, pickle.PickleBuffer}
 _CONTAINERS = frozenset({list, dict, set, tuple, bytearray})
 _BY_NAME = (*CODE, Enum, Reduced, logging.Logger, datetime.tzinfo, weakref.ref)
@@ -38,7 +39,7 @@ _SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s ", re.MULTILINE)
 
 
 class Contents(NamedTuple):
-    """The reasons for a notice among the first objects in a variable's pickle."""
+    """What the first objects in a variable's pickle have shown that may deserve a notice."""
 
     shareable: set[tuple[int, str]]
     """The ids and class names of the objects that another variable may have too. The objects
@@ -68,9 +69,11 @@ def examine(objects: list[Any], named: Collection[int] = ()) -> Contents | None:
 
 
 def _keep_those_with_two_owners(objects: dict[int, Any]) -> None:
-    """No others can be shared. One that was made for the pickle will soon lose its id to another.
+    """Removes the objects to which fewer than two others refer, since they cannot be shared.
 
-    Such objects may own each other, so this counts again after it has dropped some.
+    That includes temporary objects that were made for the pickle. Python will reuse their ids, so
+    they could later seem to be part of another variable. They may refer to each other, so the
+    references are counted again after each removal.
     """
     dropped = [0]
     while dropped:
@@ -151,7 +154,11 @@ def _borrowed_address(value: Any, array: Any) -> int:
 
 
 def announce(variables: dict[str, Contents]) -> None:
-    """Names the mapped ones among the variables of a call, and the first two that share."""
+    """Prints the notices for the variables of a call.
+
+    Each variable with shared memory gets one. Of the pairs that share an object, only the first
+    does.
+    """
     sharing = []
     for path, contents in variables.items():
         if contents.is_mapped:

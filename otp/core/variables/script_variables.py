@@ -1,11 +1,12 @@
 """Sends the code and the global variables of a script to other processes, each change once.
 
-`Sender` remembers what each variable was when it was last sent. A change is a new assignment, or
-another `script_content.content`. It gives the variable a new version, which replaces the value in
-running workers. Workers that start later get a new pickle in any case: see `script.Snapshot`.
+A worker cannot import a script, so a function travels with the variables that it uses. A `Bundle`
+has all that some code needs: the variables that it names, those that these name, and so on.
 
-Classes change attribute by attribute. A `Bundle` has all variables that some code needs: those that
-it names, those that these name, and so on.
+`Sender` remembers what each variable was when it was last sent. A variable has changed if it was
+assigned again, or if `changes.content` differs. It then gets a new version, which replaces the
+value in running workers. Classes change attribute by attribute. Workers that start later get a new
+pickle in any case: see `script.Snapshot`.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ LARGE_VARIABLE_BYTES_MIN = 16 * 1024
 BUNDLES_MAX = 256
 """Bundles that a program keeps for a snapshot. The oldest is removed first."""
 EXAMS_MAX = 10
-"""So many values of a variable are examined for a snapshot. Each can double the cost of a call."""
+"""How often a variable is examined for `notices`, in one snapshot. Each time can double the cost of
+a call."""
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
@@ -254,7 +256,8 @@ class Bundle:
         """Whether all variables are unchanged."""
         if self._ids_now() != self._ids:
             return False
-        # A variable that has its old value again has a new version: other code has brought another.
+        # A variable may have been changed, sent with other code, and changed back. It looks the
+        # same then, but workers have the value in between, so it needs its new version.
         if [*map(self._latest.get, self._names[: len(self._all_groups)])] != self._all_groups:
             return False
         if self._all_names is not None and self._all_names != [*self._main]:
@@ -318,7 +321,8 @@ class Sender:
 
         if script_subclasses.is_mentioned(_values(found), found.names):
             variables.append(self._collect_subclasses(names, found, snapshot))
-        # Twice, since loading the variables may both use submodules and import their packages.
+        # Each submodule is offered both before and after the variables. Loading a variable may need
+        # the submodule, or may be what first imports its package.
         used = submodules.mentioned(_values(found), found.names)
         variables[:0] = [_submodule(name, "before") for name in used]
         variables += [_submodule(name, "after") for name in used]
@@ -443,7 +447,11 @@ class Sender:
         return paths
 
     def _next_version(self, path: str) -> int:
-        """In other processes than the program itself, a change is no news for the others."""
+        """Returns the version for a variable that has changed.
+
+        Only the program that runs the script counts versions up. A worker may change its copy and
+        send it on, but that must not replace the value in other workers, so it keeps the version.
+        """
         if not self._program.is_own:
             return self._program.versions.get(path, 0)
         self._version += 1
