@@ -41,7 +41,7 @@ ALLOWED = {
     "node": {
         ALL: "Nodes RootId Whereis WillRun Lookup KeysOf Members WhichGroups",
         (GUEST,): "Register Unregister JoinGroup LeaveGroup MonitorGroup DemonitorGroup "
-        "LeaseSeconds",
+        "LeaseSeconds PlacesOf",
         NONE: "SetPeers SeeData GetCertificates",
     },
     "control socket": {
