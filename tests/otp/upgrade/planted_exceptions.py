@@ -27,7 +27,7 @@ STEPS = {
     "cli/upgrade.py": "",
     "cli/upgrade_job.py": "",
     "client/control/upgrade.py": "",
-    "client/rehearsal.py": "",
+    "cli/upgrade_rehearsal.py": "",
     "jobs/schedules.py": "pause|resume",
     "node/logger.py": "pipes|inherit",
     "node/node.py": "open|own_environ|prepare_exec",

@@ -31,8 +31,8 @@ RENAMED = (
 EDITS = (
     ("__init__.py", r'__version__ = ".*"', f'__version__ = "{LATER_VERSION}"'),
     # The tag and the fields of each message between the node and its zygote, workers and logger.
-    ("core/frames.py", r"(class Control\(.*)tag=True", r'\1tag=str.upper, rename="upper"'),
-    ("core/frames.py", r"(class NodeConfig\(.*)\):", r'\1, rename="upper"):'),
+    ("core/protocol/frames.py", r"(class Control\(.*)tag=True", r'\1tag=str.upper, rename="upper"'),
+    ("core/protocol/frames.py", r"(class NodeConfig\(.*)\):", r'\1, rename="upper"):'),
 )
 
 
