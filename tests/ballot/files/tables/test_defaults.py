@@ -75,6 +75,11 @@ def test_no_question_without_a_fitting_reading_with_other_winners(load, text, me
     assert counted(load(text, method=method, confirm_defaults=True)).winners == ("Ida",)
 
 
+def test_repeats_in_an_ignored_column_raise_no_question(load):
+    data = load(REPEATS, "ignore=Email", method="plurality", confirm_defaults=True)
+    assert counted(data).winners == ("Ida",)
+
+
 @pytest.mark.parametrize(("last", "ballots"), [("Kim,Lou", 5), ("Counted by,Lou", 4)])
 def test_a_numbered_last_line_is_a_ballot_unless_it_says_otherwise(load, last, ballots):
     lines = "".join(f"{n},Ida,Jon\n" for n in range(1, 5))

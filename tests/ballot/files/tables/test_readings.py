@@ -8,6 +8,7 @@ from ballot.election.counting.tally import count
 from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
+from ballot.files.tables.ballots import listed_lines
 from ballot.files.tables.questions import AmbiguousTable, told
 from ballot.files.tables.table import first_ballots
 from tests.ballot.files.tables.random_tables import random_table
@@ -17,6 +18,8 @@ SHARES = "Owner,Blue,Green,Shares/A,1,2,20/B,2,1,3/C,2,1,5"
 TIMES = "Times,Post,Herald/5,2,0/4,5,1/5,0,3/5,1,2"
 LISTS = "Your vote/Ann;Ben;Carla/Ben;Ann/Ann;Carla/Ben/Ann"
 MARKS = "Ann,Ben,Member since/x,,4/x,,3/,x,5"
+BOXES = "Ann 1,Ann 2,Ben 1,Ben 2"
+RANKS = "Ann,Ben,Cy/1,2,3/1,2,3/2,1,3/1,2,3/1,2,3"
 
 
 @pytest.fixture
@@ -74,6 +77,44 @@ def asked(load, *given):
         ('Ann\tBen\tNote/1\t2\tsay "hi, all/1\t2\t', "irv", "Ann", "2 ballots"),
         ("Choice,/Ann,/Ben,read twice/Ben,", "plurality", "Ben", "3 ballots"),
         ("Candidate,Votes/Ann,3/Ben,2/Abstain,9", "plurality", "Ann", "no choice: 'Abstain'"),
+        # Headings that are easy to miss, or to take for something else.
+        ("Date,Chair,1/2026-03-14,Ann,7/,Ben,7/,Ann,7", "plurality", "Ann", "3 ballots"),
+        (
+            "1st choice,2nd choice,/Ann,Ben,p1/Ann,Cy,p2/Ben,Ann,p3/Ann,Ben,p4",
+            "irv",
+            "Ann",
+            "4 ballots",
+        ),
+        ("Name,Ballot/Uma,Ann/Vic,Ann/Uma,Ben/Wes,Ann", "plurality", "Ann", "ignored: 'Name'"),
+        ("Name,Votes,Incumbent?,Elected?/Ida,34,,x/Jon,21,x,/Kim,9,x,", "plurality", "Ida", "64 b"),
+        ("Age,Ann,Ben,Total/31,5,2,7/45,4,1,5/52,3,3,6", "star", "Ann", "'Age', 'Total'"),
+        # The line above the names has no questions.
+        (
+            "Id,Chair,,,,/,Ann,Ben,Cy,Di,Total/1,x,,,x,2/2,x,,x,,2/3,,x,,,1",
+            "approval",
+            "Ann",
+            "3 b",
+        ),
+        ("Id,Reds,,Blues,/,Ann,Ben,Cy,Di/1,1,2,3,4/2,1,3,2,4/3,3,4,2,1", "irv", "Ann", "3 ballots"),
+        (
+            "Id,Spring,,Autumn,/,Week 1,Week 2,Week 3,Week 4/1,x,,,x/2,x,,x,/3,x,x,,x",
+            "approval",
+            "Week 1",
+            "'Week 3', 'Week 4'",
+        ),
+        # Rankings stay rankings in spite of a few ties or mistakes.
+        ("Town,Ann,Ben,Cy/Rye,1,2,2/Rye,1,1,3/Ely,2,1,3/Rye,1,2,3", "schulze", "Ann", "1 is the"),
+        ("Ann,Ben,Cy,Di/2,2,,/2,,,/1,2,3,4/1,2,3,4", "irv", "Ann", "1 is the best"),
+        ("Top choice,Second choice/Ann,Ann" + "/Ann,Ben" * 3 + "/Ben,Ann" * 2, "irv", "Ann", "6 b"),
+        (BOXES + "/1,1,0,0" + "/1,0,0,1" * 6 + "/0,1,1,0" * 3, "plurality", "Ann", "and rank"),
+        (
+            "Name,Ranking/Uma,1. Plan 2: Roof;2. Lift/Vic,1. Plan 2: Roof;2. Lift"
+            "/Wes,1. Lift;2. Plan 2: Roof",
+            "irv",
+            "Plan 2: Roof",
+            "3 ballots",
+        ),
+        ("Yes,No,Abstain/x,,/x,,/,,x", "motion", "Yes", "3 ballots"),
     ],
 )
 def test_the_likely_meaning_is_counted(load, text, method, winner, read):
@@ -136,6 +177,36 @@ def test_the_likely_meaning_is_counted(load, text, method, winner, read):
             "Which column says how many ballots",
             {"count=Count": "Ann", "count=Weight": "Ben"},
         ),
+        (
+            "Contest,Candidate,Votes/Chair,Ann,22/Chair,Ben,19/Clerk,Cy,8/Clerk,Dan,33",
+            "plurality",
+            "What does the column 'Contest' contain?",
+            {"question=Chair": "Ann", "question=Clerk": "Dan"},
+        ),
+        (
+            "Office 1,Office 2/Ann,Ben/Ann,Cy/Ann,Dan/Ben,Eve/Cy,Fay/Dan,Gil",
+            "irv",
+            "The headings do not mention ranks",
+            {"question=Office 1": "Ann"},
+        ),
+        (
+            "Lead,Pick 2,Pick 3/Ann,Ben,Cy/Ann,Ben,Cy/Ann,Cy,Ben/Ann,Ben,Cy",
+            "irv",
+            "Does the column 'Lead' also contain choices?",
+            {"ignore=Lead": "Ben"},
+        ),
+        (
+            "Ann,Ben,Cy,Lunch/x,,,Yes/x,x,,Yes/,,x,Yes/x,,,Yes",
+            "approval",
+            "Is 'Lunch' a candidate?",
+            {"ignore=Lunch": "Ann", "candidate=Lunch": "Lunch"},
+        ),
+        (
+            "Option,Uma,Vic,Wes,Xia/Museum,x,,,/Kayak,,x,,x/Picnic,,,x,",
+            "plurality",
+            "The layout of the table is not clear",
+            {"shape=turned": "Kayak"},
+        ),
     ],
 )
 def test_a_doubt_about_the_winner_is_a_question_about_the_table(
@@ -164,6 +235,130 @@ def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
     data = load(text, "irv", read)
     result = count(data.definition, data.choices)
     assert result.winners == (winner,) or (not winner and result.ties)
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "read", "winner", "says"),
+    [
+        ("Chair,1/Ann,7/Ben,7/Ann,7", "plurality", "question=Chair", "Ann", "3 ballots"),
+        ("Chair,Deputy/Ann,Cy/Ann,Di/Ben,Cy/Ben,Di/Ann,Cy", "irv", "shape=ranking", "Ann", "5 b"),
+        ("Ann,Ben/Good,Bad/Good,Bad/Bad,Good/18:30,", "irv", "words=Good>Bad", "Ann", "line 5"),
+        (
+            "Candidate,Votes,Incumbent,Elected/Ida,34,,x/Jon,21,x,/Kim,9,x,",
+            "plurality",
+            "columns=1",
+            "Ida",
+            "a line for each candidate",
+        ),
+        ("Voter,Choice/a,Ann/a,Ben/b,Ann/c,", "irv", "shape=long columns=1,2", "Ann", "3 ballots"),
+        ("Who,Points,Film/a,5,Up/b,4,Heat/c,3,Up", "star", "shape=long columns=1-3", "Up", "3 b"),
+        ("Station,Ann,Ben/1,41,22/2,30,40", "plurality", "shape=places", "Ann", "133 ballots"),
+        (
+            "Station,For,Against/North,41,18/South,10,12",
+            "motion",
+            "shape=places words=For>Against",
+            "Yes",
+            "81 ballots",
+        ),
+    ],
+)
+def test_a_told_meaning_is_counted_and_described(load, text, method, read, winner, says):
+    data = load(text, method, *read.split())
+    assert winners(data) == (winner,)
+    assert says in data.read
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "read", "says"),
+    [
+        (
+            "Count,Ann,Ben/8,1,2/na,1,2/50,2,1/na,1,2",
+            "irv",
+            "",
+            "correct the mistake there): --read count=Count --read no-ballots=3,5",
+        ),
+        (
+            "Id,Sent,Chair/11,2026-03-14,Ann/12,2026-03-14,Ann/13,2026-03-14,Ben/14,,Ben/15,,Ben",
+            "plurality",
+            "",
+            "yes: --read ballots=5,6; no: --read no-ballots=5,6",
+        ),
+        (
+            "Date,Email,Chair/2026-03-14,a@a.org,Ben/2026-03-14,a@a.org,Ann"
+            "/2026-03-14,b@a.org,Ben/2026-03-15,c@a.org,Ann",
+            "plurality",
+            "last",
+            "the line further down: --read no-ballots=2",
+        ),
+        (
+            "Name,Fri,Sat/Uma,OK,(OK)/Vic,OK,OK/Wes,,(OK)",
+            "approval",
+            "shape=grid",
+            "Is '(OK)' a vote, too? no: --read marks;",
+        ),
+        (
+            "Station,Ann,Ben/North,41,22/South,35,30/East,17,60",
+            "star",
+            "",
+            "--method plurality --read shape=places",
+        ),
+        (
+            "Chair,Ann,Ann,Ben,Ann/Clerk,Ben,Ben,Ann,Cy",
+            "irv",
+            "ranks shape=turned",
+            "count 'Clerk': --read question=Clerk",
+        ),
+    ],
+)
+def test_a_question_gives_each_answer_with_its_options(load, text, method, read, says):
+    with raises(AmbiguousTable, says):
+        load(text, method, *read.split())
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "says"),
+    [
+        ("Ann,Ben,Teller/x,,x/x,,x/,x,x/,,Rejected", "approval", "yes (--read candidate=Teller)"),
+        ("Chair 2,Chair 1/Ann,Ben/Ann,Ben/Ben,Ann", "irv", "Assumed: from left to right"),
+        (
+            "1st choice,2nd choice,Proposer"
+            + "/Ann,Ben,Cy/Ben,Ann,Cy" * 2
+            + "/Cy,Di,Ben/Di,Cy,Ben/Ann,Cy,Ben",
+            "irv",
+            "ranks only where a heading names one (--read ignore=Proposer)",
+        ),
+        (
+            "Name,Votes,Yes,No,Size/Ann,30,x,,140/Ben,20,,x,120/Cy,15,,x,190",
+            "plurality",
+            "--read columns=3,4 --read count=Votes",
+        ),
+        (
+            BOXES + "/1,1,0,0" * 4 + "/1,0,0,1" * 3 + "/0,1,1,0" * 2,
+            "plurality",
+            "were read as separate options",
+        ),
+    ],
+)
+def test_a_note_names_the_assumption_and_the_other_meaning(load, text, method, says):
+    [note] = load(text, method).notes
+    assert says in note
+
+
+def test_names_that_share_a_part_are_no_lists(load):
+    text = "Board" + '/"Lee, Kim"' * 3 + '/"Kim, Ann"' * 2 + '/"Ames, Bo"/"Cole, Di"'
+    data = load(text, "plurality", seats=2)
+    assert (winners(data), data.notes) == (("Lee, Kim", "Kim, Ann"), ())
+
+
+def test_one_of_two_scores_in_a_line_is_not_guessed(load):
+    text = "Judge,Entry,Style,Skill/Uma,Ann,1,5/Uma,Ben,5,1/Vic,Ann,2,5/Vic,Ben,4,2"
+    with raises(FileError, "specify their columns"):
+        load(text, "star", "shape=long")
+
+
+@pytest.mark.parametrize(("last", "ending"), [(10, "9, 10"), (11, "9, 10 and 1 more")])
+def test_a_long_list_of_lines_says_how_many_it_leaves_out(last, ending):
+    assert listed_lines(range(1, last + 1)).endswith(ending)
 
 
 def test_names_with_their_ranks_are_counted_after_a_question(load):
@@ -246,6 +441,11 @@ def test_the_first_ballots_are_known_with_their_lines(load):
     assert data.reading.label(3) == "Shares"
 
 
+def test_the_first_ballots_keep_their_scores(load):
+    [(_, choice)] = first_ballots(load("Ann,Ben/5,3/4,5/5,0", "star"), told([]), 1)
+    assert (choice.kind, choice.marks) == ("s", (("Ann",), (), ("Ben",)))
+
+
 # --- fractions of votes --------------------------------------------------------------------------
 
 
@@ -289,6 +489,8 @@ def test_a_column_that_can_be_shares_is_asked_about(load):
         ("Votes,Ann,Ben/1.5,1,2/2.5,2,1", "stv-scottish-wigm", "STV only supports whole votes"),
         ("name=1 other=2/name=2 other=1", "irv", "unknown format"),
         ("Name,Ann,Ben/Jo,x,/Al,x,/Bo,,x/Cy,,x/Di,,x (faint)", "approval", ":6: unknown"),
+        (f"{RANKS}/1,x,", "irv", ":7: 'x' is not a number"),
+        (f"{RANKS}/1,late,", "irv", ":7: 'late' in the column 'Ben' is not a vote"),
         ('Who?;Why?/Ann;"big, fat/Ben;', "plurality", ":2: a cell has an opening quotation mark"),
         (
             "Name,Answer/A,For/B,Against/C,For",

@@ -161,6 +161,7 @@ def test_these_tables_need_no_question(table, text, method, winner, ballots):
         (WRITE_INS.format("Write-in"), "irv", "withdrawn=Write-in", "Ben", 8),
         (WRITE_INS.format("UWI"), "irv", "withdrawn=UWI", "Ben", 8),
         ("Ann,Ben / 2*2 points,1 point / 3*1 point,2 points", "irv", "highest-best", "Ben", 5),
+        (NO_OPINION, "schulze", "unranked=left-out", "Ben", 7),
     ],
 )
 def test_a_question_leads_to_the_right_result(table, text, method, offer, winner, ballots):
@@ -258,6 +259,7 @@ def test_a_stated_meaning_is_counted(table, text, method, read, winner, ballots)
     [
         ("2026-03-14 18:10", "2026-03-14 09:30"),
         ("3/14/2026 1:05:00 PM", "3/14/2026 11:05:00 AM"),
+        ("3/14/2026 1:05:00 PM", "3/14/2026 12:05:00 PM"),
         ("13.02.2026 10:00", "28.01.2026 10:00"),
     ],
 )

@@ -170,3 +170,18 @@ def test_figures_in_the_options_do_not_make_a_poll_a_report(tmp_path, lines):
 
     assert [*counted(data).winners] == [lines.split("/")[1]]
     assert not data.notes
+
+
+def test_a_poll_can_have_twelve_options_that_look_like_rankings(tmp_path):
+    options = [" ".join(each) for each in permutations("1234", 3)][:12]
+    file = tmp_path / "votes.csv"
+    file.write_text("\n".join(["Formation", *options, *options[:1] * 5]))
+    data = load_election(file, method="plurality", confirm_defaults=True)
+    assert counted(data).winners == ("1 2 3",)
+
+
+def test_candidates_in_a_list_can_be_numbers(tmp_path):
+    file = tmp_path / "votes.csv"
+    file.write_text("Ranking\n1>2>3\n2>1>3\n1>3>2\n1>2>3\n3>2>1\n")
+    data = load_election(file, confirm_defaults=True)
+    assert (counted(data).winners, data.notes) == (("1",), ())
