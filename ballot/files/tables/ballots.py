@@ -650,9 +650,10 @@ class TableBallots:
     def _description(self, ballots: int, lines: int) -> str:
         """Returns one line about how the table was read."""
         reading = self._reading
-        parts = [
-            count(ballots, "ballot") + (f" in {count(lines, 'line')}" if ballots != lines else "")
-        ]
+        parts = [count(ballots, "ballot")]
+        # In these shapes, `lines` counts whole ballots or cells, so it would not match the file.
+        if ballots != lines and reading.shape not in ("long", "places"):
+            parts[0] += f" in {count(lines, 'line')}"
         if self._sheet.name:
             parts[0] += f" on the sheet {self._sheet.name!r}"
         if reading.question:

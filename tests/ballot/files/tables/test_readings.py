@@ -252,7 +252,7 @@ def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
         ),
         ("Voter,Choice/a,Ann/a,Ben/b,Ann/c,", "irv", "shape=long columns=1,2", "Ann", "3 ballots"),
         ("Who,Points,Film/a,5,Up/b,4,Heat/c,3,Up", "star", "shape=long columns=1-3", "Up", "3 b"),
-        ("Station,Ann,Ben/1,41,22/2,30,40", "plurality", "shape=places", "Ann", "133 ballots"),
+        ("Station,Ann,Ben/1,41,22/2,30,40", "plurality", "shape=places", "Ann", "133 ballots;"),
         (
             "Station,For,Against/North,41,18/South,10,12",
             "motion",
@@ -260,6 +260,7 @@ def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
             "Yes",
             "81 ballots",
         ),
+        ("Voter,Votes,Rank,Choice/a,9,1,Ben/a,9,2,Ann/b,3,1,Ann", "irv", "", "Ben", "12 ballots;"),
     ],
 )
 def test_a_told_meaning_is_counted_and_described(load, text, method, read, winner, says):
