@@ -309,8 +309,8 @@ CHANGES = {
     "stop": (),
 }
 NEVER_REFUSED = {
-    *("call", "cast", "send", "ref", "lane", "keys", "states", "get_state", "whereis", "nodes"),
-    *("status", "cluster_status", "processes", "which_children", "count_children"),
+    *("call", "cast", "send", "ref", "ref_all", "lane", "keys", "states", "get_state", "whereis"),
+    *("nodes", "status", "cluster_status", "processes", "which_children", "count_children"),
     *("get_childspec", "expect", "expect_each", "expect_none", "close", "after_fork"),
 }
 
