@@ -8,8 +8,9 @@ from ballot.election.counting.tally import count
 from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
-from ballot.files.tables.ballots import listed_lines
-from ballot.files.tables.questions import AmbiguousTable, told
+from ballot.files.tables.ballots import TableBallots, listed_lines
+from ballot.files.tables.marked_columns import check_width
+from ballot.files.tables.questions import AmbiguousTable, UnreadableTable, told
 from ballot.files.tables.table import first_ballots
 from tests.ballot.files.tables.random_tables import random_table
 from tests.support.errors import raises
@@ -115,6 +116,7 @@ def asked(load, *given):
             "3 ballots",
         ),
         ("Yes,No,Abstain/x,,/x,,/,,x", "motion", "Yes", "3 ballots"),
+        ("Ann,Ben,Cy,Favourite/1,2,3,Ann/1,3,2,Ann/2,1,3,Ben", "irv", "Ann", "'Favourite'"),
     ],
 )
 def test_the_likely_meaning_is_counted(load, text, method, winner, read):
@@ -309,6 +311,7 @@ def test_a_told_meaning_is_counted_and_described(load, text, method, read, winne
             "ranks shape=turned",
             "count 'Clerk': --read question=Clerk",
         ),
+        ("Ann,Ben,Teller/x,,x/,,Spoilt/,,Spoilt/x,,x/x,,x/,x,", "plurality", "", "shape=grid"),
     ],
 )
 def test_a_question_gives_each_answer_with_its_options(load, text, method, read, says):
@@ -343,6 +346,22 @@ def test_a_question_gives_each_answer_with_its_options(load, text, method, read,
 def test_a_note_names_the_assumption_and_the_other_meaning(load, text, method, says):
     [note] = load(text, method).notes
     assert says in note
+
+
+def test_a_note_says_that_a_shared_rank_is_skipped(load):
+    [note] = load(f"{RANKS}/1,1,2", "irv", "overvote=skip").notes
+    assert note.endswith("and that rank is skipped.")
+
+
+def test_the_doubt_about_weights_offers_both_layouts(load):
+    [doubt] = load("Name,Votes,Ida,Jon/Ann,9,x,/Ben,31,,x/Cy,25,x,", "plurality").reading.doubts
+    assert [one.read for one in doubt.answers] == [("shape=grid",), ("shape=tally",)]
+
+
+def test_a_label_beside_a_rank_makes_a_ballot_invalid(load):
+    data = load("Voter,Rank,Choice/a,1,Ann/a,2,Ben/b,1,Spoilt/c,1,Ann")
+    ballots = TableBallots(data.path, data.reading, "irv", 1, told([]), invalid_labels={"spoilt"})
+    assert counted(ballots.dataset(())).informal == 1
 
 
 def test_names_that_share_a_part_are_no_lists(load):
@@ -498,12 +517,23 @@ def test_a_column_that_can_be_shares_is_asked_about(load):
             "motion",
             "Abstain, not 'For', 'Against'",
         ),
+        ("Ann,Ben,/Ann,Ben,1/Ann,,1/Ben,Ann,1", "irv", ":2: '1' is in a column without a heading"),
+        ("Candidate,Votes/Ann,3/Ben,2/Cy,7/Di/Eve,4", "plurality", ":5: 'Votes' is ''; expected a"),
     ],
 )
 def test_bad_input_is_one_clear_error(load, text, method, says):
     with pytest.raises(FileError) as caught:
         load(text, method)
     assert says in str(caught.value) and not isinstance(caught.value, AmbiguousTable)
+
+
+def test_too_many_columns_are_refused():
+    with pytest.raises(UnreadableTable, match="more than 1,000 different candidate names"):
+        check_width(2_000)
+
+
+def test_a_separator_can_be_told_by_its_name():
+    assert told(["separator=tab"]).separator == "\t"
 
 
 @pytest.mark.parametrize("method", ["approval", "plurality", "star"])

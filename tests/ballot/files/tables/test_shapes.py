@@ -261,6 +261,7 @@ def test_a_stated_meaning_is_counted(table, text, method, read, winner, ballots)
         ("3/14/2026 1:05:00 PM", "3/14/2026 11:05:00 AM"),
         ("3/14/2026 1:05:00 PM", "3/14/2026 12:05:00 PM"),
         ("13.02.2026 10:00", "28.01.2026 10:00"),
+        ("2026-03-14", "2026-03-13"),
     ],
 )
 def test_the_last_answer_is_that_with_the_latest_time(table, later, earlier):
