@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from otp.tasks import log_questions, log_readers, program_logging
@@ -13,7 +14,8 @@ def program_arguments() -> dict[str, Any]:
     if not setup.handled:
         return {}
     fields = log_readers.of_any_record()
-    return {
+    special = program_logging.with_own_class(setup.levels)
+    return ({"log_special": special} if special else {}) | {
         "log_levels": setup.levels,
         "log_handled": setup.handled,
         "log_files": setup.files,
@@ -28,8 +30,9 @@ def install_in_worker(
     log_files: list[str],
     log_fields: list[str] | None,
     log_buffers: list[tuple[str, str]],
+    log_special: Collection[str] = (),
 ) -> program_logging.ToProgram:
     """Starts to forward this worker's log records."""
     setup = log_questions.Setup(log_levels, log_handled, log_files)
     fields = None if log_fields is None else frozenset(log_fields)
-    return program_logging.install(setup, fields, log_buffers)
+    return program_logging.install(setup, fields, log_buffers, log_special)

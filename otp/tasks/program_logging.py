@@ -52,6 +52,13 @@ def program_buffers() -> list[tuple[str, str]]:
     ]
 
 
+def with_own_class(names: Iterable[str]) -> list[str]:
+    """Returns the loggers that a library has made with `setLoggerClass`."""
+    return [
+        name for name in names if type(_logger(name)) not in (logging.Logger, logging.RootLogger)
+    ]
+
+
 # ---------------------------------------------------------------- in the worker
 
 
@@ -187,6 +194,21 @@ class ToProgram(logging.Handler):
         ):
             setattr(owner, name, replacement)
 
+    def set_at_creation(self, levels: dict[str, int]) -> None:
+        """Gives loggers their levels once they, or their descendants, are first asked for."""
+        get_logger = logging.root.manager.getLogger
+
+        def get_with_level(name: str) -> logging.Logger:
+            asked = get_logger(name)
+            for waiting in [one for one in levels.copy() if f"{name}.".startswith(f"{one}.")]:
+                if (level := levels.pop(waiting, None)) is not None:  # else another thread has it
+                    logger = get_logger(waiting)
+                    logger.setLevel(level)
+                    self._first_levels[logger] = level
+            return asked
+
+        logging.root.manager.getLogger = get_with_level  # type: ignore[method-assign]
+
     def root_state(self) -> str:
         """Returns what has become of the root handlers that the program had at its first call.
 
@@ -295,11 +317,20 @@ def _handle_now(handle: Callable[..., Any], handler: Any, record: logging.LogRec
     return passed
 
 
-def install(setup: Setup, fields: Fields, buffers: Iterable[tuple[str, str]]) -> ToProgram:
-    """Sets the levels of this worker's loggers, and starts to forward their records."""
+def install(
+    setup: Setup, fields: Fields, buffers: Iterable[tuple[str, str]], special: Iterable[str] = ()
+) -> ToProgram:
+    """Sets the levels of this worker's loggers, and starts to forward their records.
+
+    A `special` logger has a class of its own, which it would not get if it were created here.
+    """
+    later = {name: setup.levels[name] for name in {*special} - {one.name for one in all_loggers()}}
     for name, level in setup.levels.items():
-        _logger(name).setLevel(level)
+        if name not in later:
+            _logger(name).setLevel(level)
     to_program = ToProgram(setup, fields, buffers)
+    if later:
+        to_program.set_at_creation(later)
     to_program.watch()
     os.register_at_fork(before=_finish_import)
     return to_program
