@@ -51,11 +51,15 @@ EXIT_SECONDS_MAX = 5.0
 """For an idle worker of a killed pool, and for a successor's initializer after a shutdown."""
 STARTS_MAX = 2
 """The waiting calls fail after so many processes in a row have exited during their start."""
+UNKNOWN_EXIT_CODE = 255
+"""As `multiprocessing` reports it for a process of a fork server."""
 SMALL_BYTES_MAX = 64 * 1024
 """An `imap` reads fewer items ahead if they are larger."""
 _TICK = _STOP = b""
 """From a worker: the next item or the initializer begins, and so does its time limit.
 To a worker: exit."""
+_LAST_WORDS = b"!"
+"""Begins the text of a `sys.exit`, which counts as a crash. No pickle begins like this."""
 
 # ---------------------------------------------------------------- in a worker
 
@@ -119,7 +123,7 @@ def _run(function: Callable[..., Any], row: Iterable[Any], keywords: Mapping[str
     return process_end.run_coroutine(value) if type(value) is CoroutineType else value
 
 
-def _reply(load: Callable[[], Any]) -> memoryview:
+def _reply(load: Callable[[], Any]) -> bytes | memoryview:
     """Runs the items of a call. Returns a result for each, or one exception for them all."""
     try:
         function, rows, keywords = load()
@@ -132,6 +136,10 @@ def _reply(load: Callable[[], Any]) -> memoryview:
         return ForkingPickler.dumps(results)
     except Exception as error:
         return ForkingPickler.dumps(raised.pack(error, pickles=True))
+    except SystemExit as stop:
+        if not isinstance(stop.code, str):
+            raise
+        return _LAST_WORDS + stop.code.encode(errors="replace")
     finally:
         process_end.flush_standard_streams()  # a later kill must not lose this call's output
 
@@ -248,9 +256,19 @@ class _Worker:
         self._end(kill=False)
 
     def is_alive(self) -> bool:
-        """If the program ignores SIGCHLD, `multiprocessing` never learns of an exit."""
-        if hasattr(signal, "SIGCHLD") and signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
-            return not connection.wait([self.process.sentinel], 0)
+        """Also notices an exit that the program has reaped, or lost by ignoring SIGCHLD.
+
+        `multiprocessing` would take that process for alive, and signal a pid that is free again.
+        """
+        popen: Any = vars(self.process)["_popen"]
+        if sys.platform != "win32" and popen.returncode is None:
+            try:
+                pid, status = os.waitpid(popen.pid, os.WNOHANG)
+                if pid:
+                    popen.returncode = os.waitstatus_to_exitcode(status)
+            except ChildProcessError:
+                if popen.returncode is None:  # else another thread has just recorded the exit
+                    popen.returncode = UNKNOWN_EXIT_CODE
         return self.process.is_alive()
 
     def _round_trip(self, call: _Call) -> list[Any] | Failure:
@@ -288,6 +306,8 @@ class _Worker:
                 elif not is_alive:
                     break
                 reason = KILLED if self._crew.killed_at else is_too_late(time.monotonic() - since)
+        if data.startswith(_LAST_WORDS):
+            reason = Reason("crash", data.removeprefix(_LAST_WORDS).decode())
         if data != _TICK and reason is None:
             return _results(data, count)
 
@@ -406,8 +426,9 @@ class _Crew:
                 dropped, self._calls = self._calls, deque()
             if kill and not self.killed_at:
                 self.killed_at = time.monotonic()
-                for worker in filter(operator.attrgetter("is_busy"), self.workers):
-                    worker.process.kill()
+                for worker in self.workers:
+                    if worker.is_busy and worker.is_alive():
+                        worker.process.kill()
             self._changed.notify_all()
         for call in dropped:
             with printing_errors():

@@ -135,6 +135,7 @@ def a_crash_costs_one_call():
         assert error.number == 7
         assert "in work" in error.__notes__[0]
         assert executor.submit(os._exit, 3).exception().reason.text == "exit code 3"
+        assert "disk is full" in str(executor.submit(sys.exit, "disk is full").exception())
         assert outcome(pool.apply, sys.exit, [1]) == "TaskFailed"
         assert outcome(executor.submit(work, threading.Lock()).result) == "TypeError"
         assert pool.map(abs, [-1]) == list(executor.map(abs, [-1])) == [1]
@@ -342,6 +343,17 @@ def a_worker_that_dies_while_idle_costs_no_call():
         worker.kill()
         wait_until(lambda: not worker.is_alive())
         assert pool.apply(int) == 0
+
+
+@portable
+def the_program_may_reap_a_worker_itself():
+    if sys.platform == "win32":
+        return
+    with otp.ProcessPoolExecutor(1) as executor:
+        pid = executor.submit(os.getpid).result()
+        os.kill(pid, signal.SIGTERM)
+        os.waitpid(pid, 0)
+        assert executor.submit(os.getpid).result() != pid
 
 
 @portable
