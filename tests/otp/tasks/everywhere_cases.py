@@ -390,10 +390,10 @@ def hang_without_a_block():
 
 
 def hang(executor):
-    call = executor.submit(work, "hang")
+    executor.submit(work, "hang")
     wait_until(lambda: Path("hangs").exists() and executor.submit(int).result() == 0)
     print("hangs", flush=True)
-    wait_until(call.done)  # on Windows, Ctrl-C does not interrupt `result`
+    wait_until(bool)  # not on the call: a Ctrl-C inside a method of a future can leave its lock held
 
 
 if __name__ == "__main__":
