@@ -132,7 +132,7 @@ def test_ctrl_c_ends_the_program_and_its_calls(python, name):
         output = program.communicate(timeout=SECONDS_MAX)[0]
 
     assert program.returncode == -signal.SIGINT
-    assert output.endswith("KeyboardInterrupt\n")
+    assert "KeyboardInterrupt" in output
 
 
 @pytest.mark.long

@@ -98,7 +98,7 @@ for one in function, cached, Reading, json.dumps:
 UPGRADED = """
 import dataclasses, json, os, sys
 import otp
-import otp.core.variables.script_variables  # as in a program that has already sent a function
+import otp.core.script_variables  # as in a program that has already sent a function
 
 @dataclasses.dataclass
 class Reading:

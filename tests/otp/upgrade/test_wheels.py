@@ -34,7 +34,7 @@ import sys, msgspec, otp
 
 class Witness(otp.Actor):
     def describe(self) -> dict:
-        (frames,) = [sys.modules[name] for name in sys.modules if name.startswith("otp.core.fra")]
+        (frames,) = [one for name, one in sys.modules.items() if "otp.core.protocol.frames" in name]
         return {
             "otp": otp.__version__,
             "python": sys.version_info.minor,
