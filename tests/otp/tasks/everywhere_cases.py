@@ -393,7 +393,7 @@ def hang(executor):
     executor.submit(work, "hang")
     wait_until(lambda: Path("hangs").exists() and executor.submit(int).result() == 0)
     print("hangs", flush=True)
-    wait_until(bool)  # not on the call: a Ctrl-C inside a method of a future can leave its lock held
+    wait_until(bool)  # not on the call: Ctrl-C inside a future can leave its lock held
 
 
 if __name__ == "__main__":
