@@ -381,7 +381,8 @@ def exit_with_open_pools():
 
 
 def hang_in_a_block():
-    with otp.ProcessPoolExecutor(2) as executor, new_pool(1):
+    with otp.ProcessPoolExecutor(2) as executor, new_pool(1) as pool:
+        pool.apply(int)  # on Windows, a worker that is still starting would print a traceback
         hang(executor)
 
 
