@@ -103,7 +103,9 @@ class SomeFailed(OtpError):
     _NAMES_MAX = 5
 
     def __init__(self, *, what: str, results: dict[str, Any], errors: dict[str, Exception]) -> None:
-        self.what, self.results, self.errors = what, results, errors
+        self.what = what
+        self.results = results
+        self.errors = errors
         names = [f"{to} ({type(error).__name__})" for to, error in errors.items()]
         if more := names[self._NAMES_MAX :]:
             names[self._NAMES_MAX :] = [f"and {len(more)} more"]

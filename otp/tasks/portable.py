@@ -21,7 +21,7 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent import futures
 from contextlib import suppress
 from functools import partial
@@ -29,7 +29,6 @@ from itertools import islice
 from multiprocessing import connection, spawn
 from multiprocessing.context import BaseContext
 from multiprocessing.reduction import ForkingPickler
-from types import CoroutineType
 from typing import Any, NamedTuple, NoReturn, SupportsIndex
 
 from otp.client.tasks import error_line, printing_errors
@@ -74,7 +73,7 @@ class _Script(NamedTuple):
 
 
 class _Setup(NamedTuple):
-    """What each worker gets at its start. The script comes first, for the functions after it."""
+    """A worker's arguments. The script comes first, since it defines the functions after it."""
 
     script: _Script | None
     preload: Sequence[str]
@@ -96,7 +95,7 @@ def _work(pipe: connection.Connection, number: int, setup: _Setup) -> None:
             importlib.import_module(name)
         if setup.initializer is not None:
             pipe.send_bytes(_TICK)
-            _run(setup.initializer, setup.initargs, {})
+            submitted_map.run_item(setup.initializer, setup.initargs, {})
 
     with suppress(EOFError, ConnectionError):  # the program has exited
         pipe.send_bytes(_reply(lambda: (start, [()], {})))
@@ -106,7 +105,7 @@ def _work(pipe: connection.Connection, number: int, setup: _Setup) -> None:
             pipe.send_bytes(_reply(partial(pickle.loads, request)))
             del request  # an idle worker must not keep a large one
         if setup.finalizer is not None:
-            _run(setup.finalizer, (), {})
+            submitted_map.run_item(setup.finalizer, (), {})
 
 
 def _exit_with_program() -> None:
@@ -116,13 +115,6 @@ def _exit_with_program() -> None:
     os._exit(1)
 
 
-def _run(function: Callable[..., Any], row: Iterable[Any], keywords: Mapping[str, Any]) -> Any:
-    if PoolRunner.restart_timer is not None:
-        PoolRunner.restart_timer()
-    value = function(*row, **keywords)
-    return process_end.run_coroutine(value) if type(value) is CoroutineType else value
-
-
 def _reply(load: Callable[[], Any]) -> bytes | memoryview:
     """Runs the items of a call. Returns a result for each, or one exception for them all."""
     try:
@@ -130,7 +122,7 @@ def _reply(load: Callable[[], Any]) -> bytes | memoryview:
         results = []
         for row in rows:
             try:
-                results.append(_run(function, row, keywords))
+                results.append(submitted_map.run_item(function, row, keywords))
             except Exception as error:
                 results.append(raised.pack(error, pickles=True))
         return ForkingPickler.dumps(results)
@@ -154,7 +146,9 @@ class _Call:
     """
 
     def __init__(self, function: Callable[..., Any], rows: list[Any], keywords: Any = None) -> None:
-        self.function, self.rows, self._keywords = function, rows, keywords or {}
+        self.function = function
+        self.rows = rows
+        self._keywords = keywords or {}
         self.since = time.monotonic()
         self.future: futures.Future[Any] = futures.Future()
         self.receiver: Callable[[list[Any]], None] = partial(_settle, self.future)
@@ -191,7 +185,8 @@ class _Worker:
     """A thread that serves calls with one process after the other."""
 
     def __init__(self, crew: _Crew, number: int) -> None:
-        self._crew, self._number = crew, number
+        self._crew = crew
+        self._number = number
         self.is_busy = True
         self._follows_crash = False
         self._spawn()  # in the caller, who then learns of `initargs` that cannot be pickled
@@ -350,7 +345,9 @@ class _Crew:
     """The workers of one pool, and the calls that wait for them."""
 
     def __init__(self, setup: _Setup, tasks_max: int | None, *, is_executor: bool) -> None:
-        self.setup, self.tasks_max, self.is_executor = setup, tasks_max, is_executor
+        self.setup = setup
+        self.tasks_max = tasks_max
+        self.is_executor = is_executor
         self.worker_name = "Process" if is_executor else "PoolWorker"
         self.workers: list[_Worker] = []
         self.doomed: weakref.WeakSet[futures.Future[Any]] = weakref.WeakSet()
@@ -523,7 +520,7 @@ class ProcessPoolExecutor(futures.ProcessPoolExecutor):
         )
 
     def add(self, calls: _Call | Iterator[_Call]) -> None:
-        """Queues what `calls` has made."""
+        """Queues calls, and starts the workers if these are the first."""
         self._crew.start(self._max_workers, self._name)
         self._crew.add([calls] if isinstance(calls, _Call) else calls)
 

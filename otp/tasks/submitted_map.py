@@ -8,7 +8,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from functools import partial
 from itertools import islice
@@ -55,14 +55,17 @@ def _values(
 
 
 def run_rows(function: Callable[..., Any], rows: list[tuple[Any, ...]]) -> list[Any]:
-    """Runs a chunk in a worker. Each item gets the whole `call_timeout`."""
+    """Runs a chunk in a worker."""
     values = []
     for row in rows:
-        if PoolRunner.restart_timer is not None:
-            PoolRunner.restart_timer()
-        value = function(*row)
-        if type(value) is CoroutineType:
-            value = process_end.run_coroutine(value)
+        values.append(run_item(function, row, {}))
         process_end.end_fork()
-        values.append(value)
     return values
+
+
+def run_item(function: Callable[..., Any], row: Iterable[Any], keywords: Mapping[str, Any]) -> Any:
+    """Runs a plain or `async def` function in a worker, with the whole `call_timeout`."""
+    if PoolRunner.restart_timer is not None:
+        PoolRunner.restart_timer()
+    value = function(*row, **keywords)
+    return process_end.run_coroutine(value) if type(value) is CoroutineType else value

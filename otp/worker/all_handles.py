@@ -17,7 +17,7 @@ from otp.core.errors import NoProcess, NotRestarted, OtpError, SomeFailed, Undec
 from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import NODE
 from otp.core.requests import PlacesOf, WhichChildren, WillRun, whereis
-from otp.worker.handles import CALL_SECONDS, AwaitedMethod, HandleOwner, Invocation
+from otp.worker.handles import CALL_SECONDS, AwaitedMethod, HandleOwner, Invocation, unknown_method
 from otp.worker.methods import Method, methods_of
 from otp.worker.overlap import Overlap, Step, Wire
 from otp.worker.task import result_of, run
@@ -47,12 +47,15 @@ class Round:
         *,
         check: Callable[[], object] = str,
         own_pid: str = "",
-        is_cast: bool = False,
     ) -> None:
         codec.ttl_ms(timeout)  # explains a timeout that is no number
-        self._what, self._to, self._send, self._check = what, to, send, check
-        self._own_pid, self._is_cast = own_pid, is_cast
-        self._timeout, self._deadline = timeout, time.monotonic() + timeout
+        self._what = what
+        self._to = to
+        self._send = send
+        self._check = check
+        self._own_pid = own_pid
+        self._timeout = timeout
+        self._deadline = time.monotonic() + timeout
         self._results: dict[str, Any] = {}
         self._errors: dict[str, Exception] = {}
         self._owner: HandleOwner
@@ -77,7 +80,8 @@ class Round:
 
         places = await self._places(owner)
         async with asyncio.TaskGroup() as tasks:
-            self._owner, self._spawn = owner, tasks.create_task
+            self._owner = owner
+            self._spawn = tasks.create_task
             for place in places:
                 tasks.create_task(self._visit(place))
         return self._outcome(return_exceptions)
@@ -115,7 +119,7 @@ class Round:
                 path, at, node = to.partition("@")
                 for child in await self._ask(pid, WhichChildren(), about=to):
                     self._spawn(self._visit(f"{path}/{child.id}{at}{node}", child.process))
-            elif pid == self._own_pid and not self._is_cast:
+            elif pid == self._own_pid:
                 text = "the caller would wait for itself; call its own method directly, or cast"
                 raise OtpError(f"{self._what} to {to}: {text}")
             else:
@@ -184,9 +188,7 @@ class AllHandle:
             raise AttributeError(name)
         cls = self.__members.cls
         if name not in (methods := methods_of(cls)):
-            known = ", ".join(methods) or "none"
-            text = f"{cls.__name__} has no public method {name!r}; its methods are {known}"
-            raise AttributeError(text, name=name, obj=self)
+            raise unknown_method(self, cls, name)
         return AllMethod(self.__members, methods[name])
 
     def __dir__(self) -> list[str]:
@@ -203,7 +205,8 @@ class AllMethod:
     """A method of an `AllHandle`."""
 
     def __init__(self, members: Members, method: Method) -> None:
-        self._members, self._method = members, method
+        self._members = members
+        self._method = method
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         """Returns the result of each member, by its address."""
@@ -234,8 +237,7 @@ class AllMethod:
             next(seconds for seconds in limits if seconds is not None),
             # Otherwise only the local members would get an argument that needs a pickle.
             check=lambda: Invocation(method, members.to, arguments).dump(""),
-            own_pid=members.own_pid,
-            is_cast=is_cast,
+            own_pid="" if is_cast else members.own_pid,
         )
         if members.lend is None:
             return round_.wait(members.owner, return_exceptions=members.return_exceptions)

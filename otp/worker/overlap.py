@@ -98,7 +98,8 @@ class Overlap:
         except StopIteration:
             self._steps.remove(step)
         else:
-            call.ready, call.step = self._ready, step
+            call.ready = self._ready
+            call.step = step
             heapq.heappush(self._deadlines, (call.deadline, call.ref, call))
 
     def _wait(self) -> None:

@@ -1,5 +1,5 @@
-"""What is settled when a node starts: how long that may take, where its reports go, and the
-options that it then keeps. `otp.client.start` does the start itself.
+"""The terms of a node's start: how long it may take, where the node's reports go, and the
+options that the node then keeps. `otp.client.start` does the start itself.
 
 MODULES.
 start_limit     how long a program waits for its new node

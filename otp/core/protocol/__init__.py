@@ -1,4 +1,4 @@
-"""What the processes of otp say to each other: the formats of messages, and the rules that sender
+"""The protocol between the processes of otp: the formats of messages, and the rules that sender
 and receiver must share. Code that sends them belongs in `otp.core.network`.
 
 MODULES.

@@ -39,7 +39,7 @@ _SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s ", re.MULTILINE)
 
 
 class Contents(NamedTuple):
-    """What the first objects in a variable's pickle have shown that may deserve a notice."""
+    """The findings among the first objects of a variable's pickle that may deserve a notice."""
 
     shareable: set[tuple[int, str]]
     """The ids and class names of the objects that another variable may have too. The objects
