@@ -24,6 +24,7 @@ install_conda_python() {
 # install_packages PYTHON CHECKOUT
 #
 # As in the Makefile: uv is faster but does not read the settings of pip, which takes over if needed.
+# That is the pip of PYTHON, since ours may be too old to run on it.
 # Neither compiles bytecode, since the tests import few of the modules.
 install_packages() {
     local index
@@ -31,7 +32,7 @@ install_packages() {
     local packages=(--quiet --only-binary numpy,pandas,scipy -c "$2/requirements.lock" -e "$2[test,examples]")
     index=${PIP_INDEX_URL:-$(.venv/bin/pip config list | sed -n "s/^global.index-url='\(.*\)'/\1/p")}
     download env ${index:+"UV_DEFAULT_INDEX=$index"} .venv/bin/uv pip install --python "$1" "${packages[@]}" \
-        || download .venv/bin/pip --python "$1" install --no-compile "${packages[@]}" \
+        || { "$1" -m ensurepip >/dev/null && download "$1" -m pip install --no-compile "${packages[@]}"; } \
         || give_up 'the packages cannot be installed'
 }
 

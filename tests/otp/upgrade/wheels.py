@@ -37,15 +37,15 @@ EDITS = (
 
 
 def pip(*arguments: str | Path, python: str | Path = sys.executable) -> None:
-    command = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
-    command += ["--python", python, *arguments]
+    command = [python, "-m", "pip", "--quiet", "--disable-pip-version-check", *arguments]
     subprocess.run(command, check=True, timeout=DOWNLOAD_SECONDS_MAX)
 
 
 def install(wheel: Path, prefix: Path, python: str = sys.executable) -> Path:
     """Installs into the environment `prefix`, which `python` creates if needed. Returns its bin."""
     if not prefix.exists():
-        create = [python, "-m", "venv", "--without-pip", prefix]
+        # It needs a pip of its own: ours may be too old to run on a later Python.
+        create = [python, "-m", "venv", prefix]
         subprocess.run(create, check=True, timeout=DOWNLOAD_SECONDS_MAX)
     lock = ROOT / "requirements.lock"
     pip("install", "--no-compile", "-c", lock, wheel, python=prefix / "bin/python")
@@ -99,7 +99,7 @@ def other_python(folder: Path) -> str:
         *sorted(Path.home().glob(".pyenv/versions/3.*/bin/python")),
     ]
     ours = sys.version_info.minor
-    check = f"import sys; sys.exit(not 11 <= sys.version_info.minor != {ours})"
+    check = f"import ensurepip, sys; sys.exit(not 11 <= sys.version_info.minor != {ours})"
     for python in filter(None, candidates):
         # The shims of pyenv are in PATH even for versions that they refuse to run.
         if subprocess.run([python, "-c", check], capture_output=True, check=False).returncode == 0:
