@@ -81,7 +81,8 @@ def test_a_failure_fits_the_terminal(command: str, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_each_stream_decides_for_itself(tmp_path: Path) -> None:
-    words = programs.otp_command("ps", *NODE.split())
+    # The error about a missing node would list those of other tests, which come and go.
+    words = programs.otp_command("import", FILE)
     file = tmp_path / "errors"
     options = {"env": programs.environ(), "cwd": tmp_path}
 
