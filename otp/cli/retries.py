@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from posixpath import dirname
 
 from otp.cli.command import connection_to
+from otp.client.control.diff import DiffLine
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.core.errors import OtpError
 from otp.core.paths import is_in_any
@@ -26,9 +28,19 @@ def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
     return notes
 
 
-def retry_notes_below(run_dir: str, paths: Sequence[str]) -> list[str]:
-    """Asks a node for the notes on these paths and their descendants."""
-    return retry_notes(rows_below(run_dir, paths))
+def notes_after_reload(run_dir: str, changes: Sequence[DiffLine]) -> list[str]:
+    """Asks a node for the notes on the changed children and their descendants."""
+    rows = rows_below(run_dir, [line.path.partition("/")[0] for line in changes])
+    changed = [line.path for line in changes]
+    notes = retry_notes([row for row in rows if is_in_any(row.path, changed)])
+    states = {row.path: row.state for row in rows}
+    for line in changes:
+        group = dirname(line.path)
+        # A running supervisor has a row for each child, except a `temporary` one that has exited.
+        is_gone = group not in states and states.get(dirname(group)) == "running"
+        if line.change == "add" and is_gone and not is_in_any(group, changed):
+            notes.append(f"{line.path} is not running, since {group} has exited; restart the node")
+    return notes
 
 
 def rows_below(run_dir: str, paths: Sequence[str]) -> list[ProcessInfo]:

@@ -57,6 +57,24 @@ def test_commands_name_the_children_that_are_retried(otp, tmp_path):
     assert note in json.loads(otp("start", "group", "--json").stdout)["notes"][0]
 
 
+def test_a_reload_names_a_new_child_whose_group_has_exited(otp, tmp_path):
+    gone = {"id": "gone", "restart": "temporary", "max_restarts": 0}
+    first, new = {"id": "first", "command": SLEEP}, {"id": "new", "command": SLEEP}
+    write(tmp_path, gone | {"children": [first]}, {"id": "up", "children": []}, production=False)
+    assert otp("run", "-d").returncode == 0
+    otp("kill", "gone/first")
+    eventually(lambda: "shop/gone" not in otp("ps").stdout, within=SECONDS_MAX)
+
+    groups = gone | {"children": [first, new]}, {"id": "up", "children": [new]}
+    write(tmp_path, *groups, production=False)
+    done = otp("reload", "--json")
+
+    assert done.returncode == 0
+    assert json.loads(done.stdout)["notes"] == [
+        "shop/gone/new is not running, since shop/gone has exited; restart the node"
+    ]
+
+
 def test_run_waits_until_a_retry_of_the_first_start_succeeds(otp, tmp_path):
     script = "echo >>tries; test $(wc -l <tries) = 3"
     migrate = {"id": "migrate", "command": ["sh", "-c", script], "ready": "exit"}
