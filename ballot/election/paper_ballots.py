@@ -68,10 +68,10 @@ def cast_problem(state: Election, voter: str, at: int) -> Problem | None:
     """
     if state.present.get(voter) == ON_PAPER:
         return "already_voted", VOTES_ON_PAPER
-    if state.paper_ballots.counted_at or (
-        are_missing(state.paper_ballots) and 0 < state.closes <= at
-    ):
+    if state.paper_ballots.counted_at:
         return "not_open", "voting has closed, and the paper ballots have been counted"
+    if are_missing(state.paper_ballots) and 0 < state.closes <= at:
+        return "not_open", "voting has closed"
     return None
 
 

@@ -118,11 +118,12 @@ def test_nobody_closes_before_the_count_and_browsers_vote_until_the_closing_time
     meeting.at += 1
     assert closes_by_schedule(meeting) is None
     late = refuse(meeting.state, meeting.votes(CODES[2], "a"), at=meeting.at)
-    assert late.reason == "not_open" and "voting has closed" in late.text
+    assert (late.reason, late.text) == ("not_open", "lake/1: voting has closed")
     assert meeting.project(Summary()).awaits_paper_ballots(meeting.at)
     assert not meeting.project(Summary()).awaits_paper_ballots(meeting.at - 1)
     meeting.does(CountSlips, **slips((1, ranked("c a"))))
-    assert refuse(meeting.state, meeting.votes(CODES[2], "a")).reason == "not_open"
+    late = refuse(meeting.state, meeting.votes(CODES[2], "a"))
+    assert late.reason == "not_open" and "have been counted" in late.text
     assert "counted" in meeting.refused(
         RemoveVoters, "bad_state", credentials=HASHES[:1], ballots=(b"",)
     )
