@@ -31,7 +31,7 @@ from ballot.files.tables.shapes import SHAPES
 
 _CANDIDATE = words_of("candidate candidates nominee option kandidat candidat candidato kandidaat")
 _STATUS = words_of("elected incumbent winner won gewählt élu sortant")
-_CHOICE = _CANDIDATE | words_of("""
+CHOICE_WORDS = _CANDIDATE | words_of("""
     vote choice choices ranking chair president secretary treasurer board committee stimme choix
 """)
 _CIRCUMSTANCE = words_of("method type mode channel source status date time place location voting")
@@ -272,7 +272,7 @@ def _unique_columns(body: Body) -> list[int]:
 def _is_choice_heading(heading: str) -> bool:
     words = words_of(heading)
     is_circumstance = words & _CIRCUMSTANCE and words - _CIRCUMSTANCE <= {"vote", "option", "of"}
-    return bool(words & _CHOICE) and not is_circumstance
+    return bool(words & CHOICE_WORDS) and not is_circumstance
 
 
 def _answers(body: Body, columns: list[int]) -> list[Answer]:

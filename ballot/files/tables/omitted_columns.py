@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ballot.election.messages import BallotKind
 from ballot.files.sheets.cells import key, kind_of, number
 from ballot.files.tables.ballots import listed_lines
-from ballot.files.tables.headings import may_be_name
+from ballot.files.tables.headings import may_be_name, meaning_of
 from ballot.files.tables.invalid_ballots import has_only
 from ballot.files.tables.questions import Answer, Doubt, ReadOptions, answer
 from ballot.files.tables.roles import FEW, SCORES, Reading, SourceTable, columns_named, whole
@@ -89,7 +89,11 @@ def about_counts_in_cells(reading: Reading, told: ReadOptions) -> tuple[Doubt, s
     if any(_TIME.fullmatch(row[0]) for _, row in reading.rows()):  # so 9:5 is a time as well
         return None
 
+    # Under "Room" or "Time", 2x and 9:5 are no votes. "13: 5" still is one: "Ward" can be a name.
+    is_about_voter = meaning_of(reading.label(0)) == "voter"
     for line, row in reading.rows():
+        if is_about_voter and " " not in row[0]:
+            continue
         found = _COUNT_AND_VOTE.fullmatch(row[0])
         if found and kind_of(found[1]) != "text":
             label = reading.label(0)

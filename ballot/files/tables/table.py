@@ -103,7 +103,12 @@ from ballot.files.tables.shapes import (
     read_words,
     with_contest,
 )
-from ballot.files.tables.titles import about_second_line, without_titles
+from ballot.files.tables.titles import (
+    about_kept_title,
+    about_second_line,
+    is_misread,
+    without_titles,
+)
 from ballot.files.tables.unexplained import about_unexplained, unexplained_lines
 from ballot.files.tables.voters import about_repeats, notes_about_voters, with_voters
 from ballot.i18n.numbers import listing
@@ -165,10 +170,15 @@ def load_table(
         return reader.settled(
             told, confirm_defaults=confirm_defaults, confirm_columns=confirm_columns
         )
-    except AmbiguousTable as question:
-        doubt = question.doubt
-        if len(doubt.answers) > READINGS_MAX:
+    except FileError as error:
+        if data := reader.settled_with_titles(
+            told, confirm_defaults=confirm_defaults, confirm_columns=confirm_columns
+        ):
+            return data
+        if not isinstance(error, AmbiguousTable) or len(error.doubt.answers) > READINGS_MAX:
             raise
+
+        doubt = error.doubt
         answers = tuple(reader.usable_answers(doubt, told))
         raise AmbiguousTable(file, doubt._replace(answers=answers)) from None
 
@@ -186,7 +196,7 @@ class _TableFile:
 
     def settled(
         self, told: ReadOptions, *, confirm_defaults: bool, confirm_columns: bool = False
-    ) -> Dataset:
+    ) -> TableDataset:
         """Returns the election, with notes on how it was read. Raises FileError, or AmbiguousTable
         if another reading has other winners."""
         reading = self._reading(told)
@@ -270,6 +280,31 @@ class _TableFile:
 
         data = msgspec.structs.replace(data, notes=tuple(notes))
         return TableDataset(**msgspec.structs.asdict(data), reading=reading)
+
+    def settled_with_titles(
+        self, told: ReadOptions, *, confirm_defaults: bool, confirm_columns: bool
+    ) -> TableDataset | None:
+        """Returns the election if the table can be counted with the lines that look like titles."""
+        if not any(sheet.with_titles for sheet in self._sheets):
+            return None
+
+        reader = copy(self)
+        reader._sheets = [sheet.with_titles or sheet for sheet in self._sheets]
+        try:
+            data = reader.settled(
+                told, confirm_defaults=confirm_defaults, confirm_columns=confirm_columns
+            )
+        except FileError:
+            return None
+
+        sheets = [sheet for sheet in self._sheets if sheet.name == data.reading.sheet.name]
+        untitled = _with_best_separator(sheets, told)[0]
+        if is_misread(untitled, data.reading) or not counted(data).winners:
+            return None
+        if told.heading is not None or not untitled.with_titles:
+            return data
+        note = about_kept_title(untitled, data.reading)
+        return msgspec.structs.replace(data, notes=(note, *data.notes))
 
     def _decisive_columns(
         self, data: Dataset, reading: Reading, told: ReadOptions

@@ -2,7 +2,8 @@
 
 A first line with one cell need not be a title. It can be the heading of a single column, whose
 cells have lists such as `Ann,Ben` or names such as `Ames, Ann`. So a title is removed only if the
-lines below it cannot be such a column.
+lines below it cannot be such a column. If the rest cannot be counted, `table.py` tries again with
+the titles.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Sequence
 
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet
+from ballot.files.tables.clear_headings import CHOICE_WORDS
 from ballot.files.tables.comments import HEADING_WORDS
 from ballot.files.tables.headings import meaning_of, numbered, words_of
 from ballot.files.tables.named_columns import ANSWERS_MIN
@@ -24,6 +26,8 @@ _BETWEEN_CELLS = re.compile(r"[,;|]\S|\t")
 
 _QUESTION = re.compile(r".*\b(?:you|your|should|vote)\b.*\?")
 """A question to the voter. Others can be options, such as the title of a film."""
+
+_SURE_HEADINGS = CHOICE_WORDS | {"id", "name", "voter"}
 
 _SPLIT_NUMBER = re.compile(r"\d,\d")
 
@@ -61,8 +65,67 @@ def about_second_line(table: SourceTable, lists: Reading) -> Doubt | None:
         answer("the headings", f"heading={line}"),
     )
     question = f"Is line {line} a ballot, or does it contain the headings?"
-    # A full ranking is an ordinary ballot too, so it gets only a note.
-    return Doubt(question, answers, is_implied=has_all_names, has_default=True)
+    # Any list of names can be an ordinary ballot, so it gets only a note.
+    is_implied = has_all_names or not _are_records([row for row in table.rows[1:] if any(row)])
+    return Doubt(question, answers, is_implied=is_implied, has_default=True)
+
+
+def is_misread(untitled: Sheet, reading: Reading) -> bool:
+    """Returns whether a reading with the titles takes clear headings, ids or totals for votes."""
+    line, first = _first_line(untitled)
+    rows = [row for row in untitled.rows if any(row)]
+    later = {cell for row in rows[1:] for cell in row}
+    if _are_clear_headings([cell for cell in first if cell not in later]):
+        return reading.heading < line
+    if any(row[1:] for row in reading.sheet.rows):
+        return reading.heading >= line and _are_records(rows)
+
+    # Each line was read as one cell.
+    return _are_records(rows) or not mostly(map(_is_list, rows[1:]))
+
+
+def about_kept_title(untitled: Sheet, reading: Reading) -> str:
+    """Returns the note for a table that could be counted only with its titles."""
+    line, _ = _first_line(untitled)
+    if reading.heading < line:
+        taken, other = "a ballot", answer("has the headings", f"heading={line}")
+    else:
+        taken, other = "headings", answer("is a ballot", "heading=0")
+    return (
+        f"The text above line {line} looks like a title, but the table could not be counted "
+        f"without it, so check the result. Line {line} was read as {taken}. If it {other.text}, "
+        f"use {other.options()}."
+    )
+
+
+def _first_line(sheet: Sheet) -> tuple[int, Sequence[str]]:
+    """Returns the number and the cells of the first line that is not empty."""
+    return next((line, row) for line, row in zip(sheet.lines, sheet.rows, strict=True) if any(row))
+
+
+def _are_clear_headings(cells: Sequence[str]) -> bool:
+    """Returns whether cells are no names. One word such as "Ward" is not enough for that."""
+    numbers = {*map(numbered, cells)}
+    if any(n == (1,) and ((2,), words) in numbers for n, words in numbers):
+        return True
+    if any(_asks_for_vote(cell) or key(cell) in _SURE_HEADINGS for cell in cells):
+        return True
+    return sum(map(_is_heading, cells)) > 1
+
+
+def _is_list(row: Sequence[str]) -> bool:
+    """Returns whether a row has only names, without a gap or a name twice."""
+    names = [cell for cell in row if cell]
+    has_gap = not all(row[: len(names)])
+    return not has_gap and len({*names}) == len(names) and not any(map(is_no_name, names))
+
+
+def _are_records(rows: Rows) -> bool:
+    """Returns whether rows are like `Ann,5` or `v1,Ann`, and so are no lists of names."""
+    has_digits = all(re.search(r"\d", "".join(row)) for row in rows)
+    uses = Counter(cell for row in rows for cell in row)
+    has_ids = all(uses[row[0]] == 1 for row in rows)
+    return has_digits and (has_ids or _has_ids_or_totals(rows, is_spaced=False))
 
 
 def _titles(sheet: Sheet, told: ReadOptions) -> dict[int, str]:

@@ -228,8 +228,16 @@ def test_a_number_of_ballots_before_the_first_vote_is_a_note_or_a_question(load,
     assert not load(text, *answer.read, method=method, confirm_columns=True).notes
 
 
-def test_a_time_is_no_number_of_ballots(load):
-    assert not load("At,Ann,Ben\n9:05,5,1\n13:10,4,2\n13:10:05,4,2\n", method="star").notes
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "At,Ann,Ben/9:05,5,1/13:10,4,2/13:10:05,4,2",
+        "Time,Ann,Ben/9:05,5,1/10:00,4,2/9:5,4,2",
+        "Room,Ann,Ben/2x,5,1/3x,4,2/4x,4,2",
+    ],
+)
+def test_a_time_or_a_room_is_no_number_of_ballots(load, lines):
+    assert not load(lines.replace("/", "\n"), method="star").notes
 
 
 @pytest.mark.parametrize(

@@ -95,6 +95,7 @@ def test_titles_change_no_sample_table(load, folder):
         ",Ann,Ben/1,Ann,Ben/2,Ben,Ann/3,Ann,Ben",
         "Your vote/Ann/Ben/Ann",
         "Ann,5/Ben,3",
+        "Red;26/Green;29/Blue;31",
         "Ann;5/Ben;3/Total;8",
         "5,Ann,Ben/3,Ben,Ann",
         "Pia,Ann/Quin,Ben/Ron,Ann/Sue,Ann",
@@ -120,10 +121,19 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Film/Who framed the rabbit?/Up/Up", "plurality", "Up", 3),
         ("Vote/Candidate 1/Candidate 2/Candidate 2", "plurality", "Candidate 2", 3),
         ("Name, Choice 1, Choice 2/Ward,Ann,Ben/Pia,Ben,Ann/Ron,Ann,Ben", "irv", "Ann", 3),
+        (
+            "Lunch/Rank 1;Rank 2;Rank 3/No;Yes;Abstain/Yes;No;Abstain/Yes;No;Abstain",
+            "irv",
+            "Yes",
+            3,
+        ),
+        ("Chair/v0,Mon 10:00/v1,Mon 10:00/v2,Fri 9:00/v3,Tue 11:00", "plurality", "Mon 10:00", 4),
+        ("Board/Ann,Ben/Cat,Dan/Cat,Eve/Cat,Dan/Fay,Dan/Cat,Eve", "approval", "Cat", 6),
+        ("Board/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben", "irv", "Ann", 4),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
-    result = counted(load(text.replace("/", "\n"), method))
+    result = counted(load(text.replace("/", "\n"), method, confirm_defaults=True))
 
     assert (result.winners, result.ballots) == ((winner,), ballots)
 
@@ -140,6 +150,15 @@ def test_unknown_headings_that_decide_get_a_note(load):
     assert "the headings (--read heading=2)" in load(text).notes[0]
     assert load(text, "irv", "heading=2", "shape=ranking").count == 3
     assert not load(text, "irv", "heading=1").notes
+
+
+def test_a_table_that_needs_its_title_gets_a_note(load):
+    text = "Board\nAnn,Ben\nCat,Dan\nCat,Eve\nCat,Dan\nFay,Dan\nCat,Eve\n"
+
+    note = load(text, "approval").notes[0]
+
+    assert "Line 2 was read as a ballot. If it has the headings, use --read heading=2." in note
+    assert not load(text, "approval", "heading=1").notes
 
 
 def test_a_title_is_listed_and_can_name_the_question(load):
