@@ -126,7 +126,8 @@ def _call(arguments: argparse.Namespace) -> int:
     except ValueError as error:
         raise UsageError(str(error)) from None
     arguments.run_dir = run_dir(arguments)
-    if arguments.path.endswith("@*") and not arguments.all:
+    is_key = arguments.path.startswith("via:")  # it may have any characters
+    if arguments.path.endswith("@*") and not (arguments.all or is_key):
         raise OtpError(f"{arguments.path} means every node; add --all")
     with (
         closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client,

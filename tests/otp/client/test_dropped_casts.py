@@ -1,6 +1,7 @@
 """A program under `otp.start` hears of its dropped casts, even if it exits right afterwards."""
 
 import asyncio
+import functools
 import signal
 
 import pytest
@@ -219,6 +220,8 @@ def test_two_nodes(home, capfd, tmp_path):
                 request("writer@b")
         with pytest.raises(otp.NoProcess, match=r"not processed$"):
             a.kill("<1.99@a>")
+        with pytest.raises(otp.NoProcess, match=r"not processed$"):
+            a.which_children(otp.Via("users", "ann@b"))
 
         with b.expect(MessagesDropped, "etl/writer", timeout=SECONDS_MAX):
             a.send(b.whereis("writer"), {"text": "hello"})
@@ -227,6 +230,30 @@ def test_two_nodes(home, capfd, tmp_path):
     errors = capfd.readouterr().err
     assert f"otp: messages to node b were dropped: {PICKLE_DROPPED.text}\n" in errors
     assert "writer: a lane refuses pickles" in errors
+
+
+class Nameless:
+    """A decorator whose results have no `__qualname__`."""
+
+    def __init__(self, function):
+        self.__wrapped__ = function
+
+    def __get__(self, actor, cls=None):
+        return self if actor is None else functools.partial(self, actor)
+
+    def __call__(self, *arguments):
+        return self.__wrapped__(*arguments)
+
+
+class Decorated(Listener):
+    on_message = Nameless(Listener.on_message)
+
+
+@long
+def test_a_catch_all_handler_needs_no_name(home):
+    with otp.start(tree(Decorated)) as node:
+        node.send("writer", 5)
+        assert node.ref(Decorated, "writer", timeout=SECONDS_MAX).read() == 5
 
 
 @long

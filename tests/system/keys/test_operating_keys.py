@@ -87,6 +87,7 @@ def test_commands_show_keys_and_all_keys_share_a_log(otp_start, tmp_path, capsys
     wanted = ("hello", "goodbye", "process 0, key 'a:b': exited")
     eventually(lambda: all(text in command("logs", "rooms") for text in wanted), within=10)
     assert [file.name for file in tmp_path.rglob("*rooms*")] == ["root@rooms.log"]
+    assert "hello" in command("call", "via:root/rooms:all@*", "say", "line=hello")
     room(node, "slow start").who.cast()
     gate.arrived()
     command("status")
