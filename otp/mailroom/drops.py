@@ -10,7 +10,7 @@ CAUSES_MAX = 20
 """So many receivers and causes are told apart, since a program can make up countless addresses."""
 PAUSE_SECONDS_MAX = 60.0
 """While drops go on, the pause between their reports doubles up to this time."""
-_OTHERS = ("", "to further addresses", True)
+_OTHERS = ("", "to further addresses")
 
 
 class _Count(msgspec.Struct):
@@ -23,11 +23,11 @@ class DropCounts:
     """The dropped messages of a mailroom, by receiver and cause."""
 
     def __init__(self) -> None:
-        self._counts: dict[tuple[str, str, bool], _Count] = {}
+        self._counts: dict[tuple[str, str], _Count] = {}
 
-    def add(self, address: str, text: str, *, undeliverable: bool = True) -> None:
+    def add(self, address: str, text: str) -> None:
         """Counts one message. See `Dropped` for the arguments."""
-        cause = address, text, undeliverable
+        cause = address, text
         if cause not in self._counts and len(self._counts) >= CAUSES_MAX:
             cause = _OTHERS
         self._counts.setdefault(cause, _Count()).unreported += 1
@@ -42,8 +42,8 @@ class DropCounts:
                 del self._counts[cause]
                 continue
 
-            address, text, undeliverable = cause
-            reports.append(Dropped(address, count.unreported, text, undeliverable))
+            address, text = cause
+            reports.append(Dropped(address, count.unreported, text, undeliverable=True))
             count.unreported = 0
             count.pause = min(2 * count.pause, PAUSE_SECONDS_MAX)
             count.due_at = now + count.pause

@@ -97,6 +97,14 @@ def test_the_receiving_node_reports_a_pickle_too(room, kind):
     assert taken(room.sender) == []
 
 
+def test_drops_that_the_metric_counts_keep_their_receiver(room):
+    keys = [f"via:rooms{number}@b:attic" for number in range(2 * CAUSES_MAX)]
+    for key in keys:
+        room.send(room.sender, CAST, key, **PICKLED)
+
+    assert room.reports == [Dropped(key.split(":")[1], 1, codec.NO_PICKLE) for key in keys]
+
+
 def test_messages_that_have_waited_for_a_connection_in_vain(room):
     room.peers["b"].problem = ""
     room.send(room.sender, CAST, "store@b")

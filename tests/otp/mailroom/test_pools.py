@@ -129,6 +129,18 @@ def test_a_worker_that_still_works_for_a_lost_caller_is_not_free(room: PoolRoom)
     assert room.taken() == [[3], []]
 
 
+def test_the_only_worker_gets_calls_to_the_pool_and_to_itself_in_order(room: PoolRoom) -> None:
+    worker = room.worker("<c.7@a>")
+    worker.capacity = 1
+    room.router.open_pool(OpenPool("single", 1, 1))
+    room.router.join_pool(JoinPool(worker.process, "single", 0))
+
+    for ref, to in enumerate([worker.process, "single", worker.process], 1):
+        room.send(room.caller, CALL, to, ref=ref)
+
+    assert [call.ref for call in taken(worker)] == [1, 2, 3]
+
+
 def test_a_worker_that_shuts_down_gets_no_more_calls(room: PoolRoom) -> None:
     room.call(1)
     room.router.join_pool(JoinPool(room.workers[0].process, "thumbs", 0, leaves=True))
