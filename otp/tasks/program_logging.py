@@ -196,18 +196,28 @@ class ToProgram(logging.Handler):
 
     def set_at_creation(self, levels: dict[str, int]) -> None:
         """Gives loggers their levels once they, or their descendants, are first asked for."""
-        get_logger = logging.root.manager.getLogger
+        manager = logging.root.manager
+        get_logger = manager.getLogger
+        stand_ins: dict[str, logging.Logger] = {}  # made for a descendant, so with a plain class
 
         def get_with_level(name: str) -> logging.Logger:
+            if (stand_in := stand_ins.pop(name, None)) is not None:
+                del manager.loggerDict[name]
+                levels[name] = stand_in.level
+                for child in [one for one in all_loggers() if one.parent is stand_in]:
+                    child.parent = get_logger(name)
+
             asked = get_logger(name)
             for waiting in [one for one in levels.copy() if f"{name}.".startswith(f"{one}.")]:
                 if (level := levels.pop(waiting, None)) is not None:  # else another thread has it
                     logger = get_logger(waiting)
                     logger.setLevel(level)
                     self._first_levels[logger] = level
+                    if waiting != name:
+                        stand_ins[waiting] = logger
             return asked
 
-        logging.root.manager.getLogger = get_with_level  # type: ignore[method-assign]
+        manager.getLogger = get_with_level  # type: ignore[method-assign]
 
     def root_state(self) -> str:
         """Returns what has become of the root handlers that the program had at its first call.

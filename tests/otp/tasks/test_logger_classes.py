@@ -11,12 +11,14 @@ class Redacting(logging.Logger):
     def _log(self, level, text, *more, **options):
         super()._log(level, text.replace("hunter2", "***"), *more, **options)
 
+early = logging.getLogger("library.early")
 logging.setLoggerClass(Redacting)
 log = logging.getLogger("library")
 logging.setLoggerClass(logging.Logger)
 
 def work():
     log.info("password hunter2")
+    early.info("below %s", type(early.parent).__name__)
 """
 PROGRAM = """
 import logging, sys, otp, library
@@ -36,4 +38,4 @@ def test_the_logger_has_its_class_and_the_programs_level(tmp_path, kind):
 
     done = run_python("program.py", cwd=tmp_path)
 
-    assert done.stdout == "password ***\n", done.stderr
+    assert done.stdout == "password ***\nbelow Redacting\n", done.stderr
