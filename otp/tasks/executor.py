@@ -43,13 +43,14 @@ from otp.core.system.linux import cpu_count
 from otp.core.system.notify import environ_without_socket
 from otp.core.system.requirements import check_can_start
 from otp.spec.tree import Supervisor, task_pool
-from otp.tasks import log_setup, lost_setup, open_streams
+from otp.tasks import log_setup, lost_setup, open_streams, submitted_map
 from otp.tasks.chunks import run_chunk
 from otp.tasks.pool import OwnPoolThread
 from otp.tasks.pool_calls import (
     Chunk,
     Failure,
     FutureCall,
+    FutureChunk,
     Item,
     PoolCall,
     PoolThread,
@@ -202,13 +203,22 @@ class Executor(futures.Executor):
             )
             future.set_exception(StartError(who=self._name, reason=text))
             return future
+        call: PoolCall
         try:
-            packed, data = pack_call(function, arguments, keywords, self._snapshot())
+            if type(function) is partial and function.func is submitted_map.run_rows:
+                # A chunk of `map`. It goes the usual way, on which a crash fails only one item.
+                packed = PackedFunction(
+                    partial(run_chunk, *function.args), snapshot=self._snapshot()
+                )
+                call = FutureChunk(future, *function.args, *arguments, packed, since)
+            else:
+                packed, data = pack_call(function, arguments, keywords, self._snapshot())
+                call = FutureCall(future, function, arguments, packed, since, data)
         except Exception as error:  # pickling runs user code
             self._check_open()
             set_exception(future, error)
             return future
-        self.add(FutureCall(future, function, arguments, packed, since, data))
+        self.add(call)
         return future
 
     def map(
@@ -222,9 +232,9 @@ class Executor(futures.Executor):
         """Yields `function(item)` for each item, in the order of the items.
 
         With a `chunksize`, a process receives that many items at a time, which is faster for items
-        that take less than a millisecond. A crash still fails only the item that was running,
-        unless you have replaced `submit` on this object. With a `buffersize`, at most that many
-        chunks are read ahead of the results that you have consumed.
+        that take less than a millisecond. A crash still fails only the item that was running. With
+        a `buffersize`, at most that many chunks are read ahead of the results that you have
+        consumed.
         """
         if chunksize < 1:
             raise ValueError("chunksize must be at least 1")
@@ -236,8 +246,6 @@ class Executor(futures.Executor):
         end = time.monotonic() + (math.inf if timeout is None else timeout)
         rows = zip(*iterables, strict=False)
         if "submit" in vars(self):
-            from otp.tasks import submitted_map
-
             return submitted_map.results(
                 self.submit, function, rows, chunksize=chunksize, buffersize=buffersize, end=end
             )

@@ -40,7 +40,7 @@ from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
 from otp.tasks import program_logging
-from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread, broken_pool
+from otp.tasks.pool_calls import ITEMS_SENT_MAX, PoolCall, PoolThread, broken_pool
 from otp.tasks.runner import Claims, ReleaseScripts, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
@@ -186,7 +186,7 @@ class OwnPoolThread(PoolThread):
         """
 
         def is_wanted(call: PoolCall) -> bool:
-            return future is None or (isinstance(call, FutureCall) and call.future is future)
+            return future is None or getattr(call, "future", None) is future
 
         if future is None:
             self.is_killed = True

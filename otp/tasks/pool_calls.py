@@ -8,6 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent import futures
+from contextlib import suppress
 from functools import partial
 from typing import Any, ClassVar
 
@@ -301,6 +302,28 @@ class Chunk(Item):
         self._done += [one if type(one) in PLAIN else _unpacked(one) for one in results]
         self.thread.return_file(self._file)
         self._file = None
+
+
+class FutureChunk(Chunk):
+    """A chunk that a replaced `submit` has passed on. Its future gets the list of results."""
+
+    __slots__ = ("future",)
+
+    def __init__(self, future: futures.Future[Any], *call: Any) -> None:
+        super().__init__(*call)
+        self.future = future
+        self.receiver = partial(_set_results, future)
+
+    begin = FutureCall.begin
+
+    def forget(self) -> None:
+        self.future.__init__()  # type: ignore[misc]  # as in `FutureCall`
+        super().forget()
+
+
+def _set_results(future: futures.Future[Any], results: list[Any]) -> None:
+    with printing_errors(), suppress(futures.InvalidStateError):  # it may have been cancelled
+        future.set_result(results)
 
 
 def _name(function: Callable[..., Any], arguments: Iterable[Any]) -> str:

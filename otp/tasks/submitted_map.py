@@ -15,6 +15,7 @@ from itertools import islice
 from types import CoroutineType
 from typing import Any
 
+from otp.tasks.pool_calls import Failure
 from otp.tasks.runner import PoolRunner
 from otp.worker import process_end
 
@@ -47,6 +48,8 @@ def _values(
             if has_chunks:
                 values = values[0][::-1]
             while values:
+                if type(values[-1]) is Failure:
+                    raise values.pop().error
                 yield values.pop()  # nothing here refers to it any more
             added.extend(islice(others, 1))
     finally:
@@ -55,7 +58,7 @@ def _values(
 
 
 def run_rows(function: Callable[..., Any], rows: list[tuple[Any, ...]]) -> list[Any]:
-    """Runs a chunk in a worker."""
+    """Runs a chunk in a worker, unless `Executor.submit` has recognised it."""
     values = []
     for row in rows:
         values.append(run_item(function, row, {}))

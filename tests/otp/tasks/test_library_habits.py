@@ -32,6 +32,19 @@ def test_map_calls_a_submit_that_was_set_on_the_executor(executor, chunksize, ca
     assert executor.submit.call_count == calls
 
 
+@pytest.mark.parametrize(
+    ("fail", "error", "text"),
+    [(int, ValueError, "'x'"), (lambda _: os._exit(1), otp.TaskFailed, r"lambda\('x'\)")],
+)
+def test_such_a_chunk_yields_the_results_before_a_failure(executor, fail, error, text):
+    results = executor.map(lambda item: fail(item) if item == "x" else item, "abxc", chunksize=4)
+
+    assert [next(results), next(results)] == ["a", "b"]
+    with pytest.raises(error, match=text):
+        next(results)
+    assert executor.submit.call_count == 1
+
+
 def test_such_a_map_has_a_timeout_and_cancels_its_calls(executor):
     calls = [futures.Future(), futures.Future()]
     executor.submit.side_effect = calls
@@ -44,7 +57,8 @@ def test_such_a_map_has_a_timeout_and_cancels_its_calls(executor):
 
 @pytest.mark.long
 @pytest.mark.parametrize("make", ["Executor", "otp.Executor"])
-def test_each_item_of_such_a_chunk_is_awaited_and_has_the_whole_timeout(run, make):
+@pytest.mark.parametrize("wrap", ["function", "lambda rows: function(rows)"])
+def test_each_item_of_such_a_chunk_is_awaited_and_has_the_whole_timeout(run, make, wrap):
     run(f"""
         async def slow(n):
             time.sleep(0.4)
@@ -52,7 +66,8 @@ def test_each_item_of_such_a_chunk_is_awaited_and_has_the_whole_timeout(run, mak
 
         offset = 1
         with {make}(1, call_timeout=2, run_script=False) as pool:
-            pool.submit = pool.submit
+            submit = pool.submit
+            pool.submit = lambda function, *more: submit({wrap}, *more)
             assert list(pool.map(slow, range(6), chunksize=6)) == [1, 2, 3, 4, 5, 6]
     """)
 
