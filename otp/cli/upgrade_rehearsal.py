@@ -117,7 +117,10 @@ def _hand_over(config: NodeConfig, environ: dict[str, str], errors: Path) -> Non
         if refusal is not None:
             raise OtpError(refusal.cause)
 
-        result = outcome_of(config.run_dir, STEP_SECONDS_MAX)
+        try:
+            result = outcome_of(config.run_dir, STEP_SECONDS_MAX)
+        except OtpError:  # its text would sound as if the real node had failed
+            raise OtpError("that node has exited or hung") from None
         if result.problem:
             raise OtpError(result.problem)
         if _running_programs(config.run_dir) != before:

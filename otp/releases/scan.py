@@ -25,7 +25,8 @@ ENTRIES_MAX = 100_000
 SKIP_MARK = ".otp-skip"
 """A folder with a file of this name is not part of a release."""
 
-_MARKS = (SKIP_MARK, "pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
+_MARKS = (SKIP_MARK, "pyvenv.cfg", "conda-meta", "CACHEDIR.TAG", "deploy/otp-only")
+"""The last one marks a clone of otp. Pulling it must not look like a change of the project."""
 _SKIPPED = ("__pycache__", "node_modules")
 _METADATA = (".dist-info", ".egg-info")
 _COMMANDS = ("[console_scripts]", "[gui_scripts]")

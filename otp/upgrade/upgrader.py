@@ -22,10 +22,13 @@ from otp.core.requests import (
     AwaitUpgrade,
     Condition,
     Deploy,
+    KeepStopped,
     ProcessInfo,
     Reload,
     RestartChild,
     Rollback,
+    StopChild,
+    TerminateChild,
     Update,
     UpdateCode,
     Upgrade,
@@ -36,7 +39,7 @@ from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_job
 from otp.spec.replicas import expanded, with_number
 from otp.supervisor.calls import Respond
-from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.running import Child, RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.upgrade import refusals
@@ -49,6 +52,7 @@ RECHECK_SECONDS = 1.0
 """After the timeout: how long each further child gets to start, or the zygote to get ready."""
 OTP_VERSION: str = sys.modules["otp"].__version__  # an import would reach the layers above
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+_UNDER_WAY = Failure("supervisor", "an upgrade is under way; try again after it")
 
 
 class Node(Protocol):
@@ -119,7 +123,8 @@ class Upgrader:
         self._minute = arrived.minute if arrived else 0
         self._states = dict(arrived.states) if arrived else {}
         self._skipped: set[str] = set()  # idle children whose turn to start has passed
-        self._jobs: set[str] = set()  # the addresses of jobs that were running
+        self._jobs: set[str] = set()  # programs that have finished, unless they are running
+        self._declared: set[str] = set()  # the next version knows no child from `start_child`
         self._quiet: set[int] = set()  # the OS pids of programs that only seem to start and stop
 
         self._kept = 0
@@ -143,6 +148,11 @@ class Upgrader:
     def _way_back(self) -> Version | None:
         return self._arrived.previous if self._arrived else None
 
+    @property
+    def _is_keeping(self) -> bool:
+        """Whether a stop of a program sets it aside, for the next version or the previous one."""
+        return self.is_leaving or (bool(self._problem) and self._way_back is not None)
+
     # ------------------------------------------------------------ requests
 
     def answers(self, request: Any, respond: Respond) -> bool:
@@ -156,7 +166,12 @@ class Upgrader:
                 respond(self._result())
             case Reload() | Update() | UpdateCode() | Deploy() | Rollback() if self.is_active:
                 # The way back would not know what an update had changed.
-                respond(Failure("supervisor", "an upgrade is under way; try again after it"))
+                respond(_UNDER_WAY)
+            case StopChild() | TerminateChild() | RestartChild() | KeepStopped() if (
+                self._is_keeping
+            ):
+                # A program would only seem to stop, and the next version would undo a start.
+                respond(_UNDER_WAY)
             case _:
                 return False
         return True
@@ -236,7 +251,7 @@ class Upgrader:
         self._jobs = set()
         for address, spec in _own_children(self._supervisors.tree):
             child = self._supervisors.child(address)
-            if child.is_restarting:
+            if child.is_restarting or _has_failed(child):
                 self._states[address] = RETRY
             elif child.is_active and not spec.autostart:
                 self._states[address] = RUNNING
@@ -252,6 +267,7 @@ class Upgrader:
         self._node.shut_down()
 
     def _attach(self) -> None:
+        self._declared = {address for address, _ in _own_children(self._supervisors.tree)}
         self._supervisors.upgrade = self
         self._spawner.sockets.is_frozen = True
 
@@ -384,11 +400,14 @@ class Upgrader:
         return isinstance(report, ChildStarted | ChildExited) and report.pid in self._quiet
 
     def judge(self, report: Report) -> None:
-        """Fails the upgrade if a worker has failed, or one of the node's own processes."""
-        if self._arrived is None or not isinstance(report, ChildStartFailed | ChildExited):
+        """Notes programs that finish. Fails the upgrade if any other process has failed."""
+        if not isinstance(report, ChildStartFailed | ChildExited):
             return
-        spec = self._supervisors.declared_at(report.path.partition("/")[2])
+        address = report.path.partition("/")[2]
+        spec = self._supervisors.declared_at(address)
         if isinstance(spec, WireChild) and spec.kind == "program":
+            if spec.restart == "transient" and report.reason.kind == "normal":
+                self._jobs.add(address)
             return  # a program does not run this version, so it says nothing about it
 
         if isinstance(report, ChildStartFailed):
@@ -438,7 +457,7 @@ class Upgrader:
         self._schedules.resume(self._minute)
         for address, state in self._states.items():
             if state == RETRY:
-                self._start(address, lambda _: None)
+                self._retry(address)
 
         outcome = f"the upgrade has failed ({self._problem})" if self._problem else "upgraded"
         self._node.report_problem(f"{outcome}; this is otp {OTP_VERSION} ({sys.executable})")
@@ -447,12 +466,36 @@ class Upgrader:
         if self._stop_is_due:
             self._node.stop()
 
+    def _retry(self, address: str) -> None:
+        """Starts a child that is down. Below a supervisor with `give_up`, until that succeeds.
+
+        A supervisor repeats a requested start only if it has `give_up` itself, and a pool has none.
+        """
+        states = self._states  # a later upgrade has its own, and retries the child itself
+
+        def later(_: Any = None) -> None:
+            child = self._supervisors.child(address)
+            above = child.parent
+            while above is not None and not above.spec.give_up:
+                above = above.parent
+            if above is not None and _has_failed(child):
+                self._reactor.after(above.spec.give_up, again)
+
+        def again() -> None:
+            if self._states is not states:
+                return
+            if self._node.is_settled() and _has_failed(self._supervisors.child(address)):
+                self._start(address, later)
+            else:
+                later()
+
+        self._start(address, later)
+
     # ------------------------------------------------------------ see `Upgrading`
 
     def keeps(self, process: ChildProcess) -> bool:
         # Any other stop is a real one: by a request, by a strategy, or by a root that gives up.
-        goes_back = self._problem and self._way_back is not None
-        if not (self.is_leaving or goes_back):
+        if not self._is_keeping or process.address not in self._declared:
             return False
         is_running = process.state is ProcessState.STARTED and not process.is_killed
         return is_running and process.spec.kind == "program"
@@ -494,6 +537,14 @@ class Upgrader:
     def process_started(self, process: ChildProcess) -> None: ...
     def process_ignored(self, process: ChildProcess) -> None: ...
     def process_exited(self, process: ChildProcess, reason: Reason) -> None: ...
+
+
+def _has_failed(child: Child) -> bool:
+    """Whether a process that should always run is down, and nothing is going to start it."""
+    spec = child.spec
+    if not isinstance(spec, WireChild) or spec.restart != "permanent" or is_job(spec):
+        return False
+    return spec.autostart and child.is_enabled and not child.is_active and child.last_exit != ""
 
 
 def _own_children(tree: WireSupervisor) -> Iterator[tuple[str, WireChild | WireSupervisor]]:

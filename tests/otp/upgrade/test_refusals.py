@@ -177,7 +177,9 @@ def test_a_version_that_crashes_when_it_takes_a_program_back(shop):
     planted = '        raise RuntimeError("planted")\n'
     shop.edit("new", "supervisor/spawner.py", r"(    def announce\(.*\n)", rf"\1{planted}")
 
-    assert "rehearsal" in shop.refusal(python=new)
+    message = shop.refusal(python=new)
+    assert "rehearsal" in message
+    assert "its programs with it" not in message
 
 
 @pytest.mark.long

@@ -1,14 +1,18 @@
 """`otp upgrade` keeps programs running, whether it succeeds or fails."""
 
 import json
+import os
 import signal
 import socket
 import subprocess
 import sys
 import time
+from contextlib import contextmanager
 
+import psutil
 import pytest
 
+import otp
 from otp.testing import eventually
 from tests.otp.upgrade.shops import APP, COMMAND_SECONDS_MAX, DB, SLEEP, WORKER
 from tests.support.terminal import on_terminal
@@ -151,6 +155,26 @@ def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
 
     assert done.returncode == 1
     assert "stays on otp 1.1.0" in done.stderr
+    assert shop.pids() == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("root", ["give_up: wait 0.2s", ""], ids=["by itself", "by an upgrade"])
+def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root):
+    shop.write("app.py", APP.replace("is_new and ", ""))
+    before = shop.run(DB, "{id: pool, start: 'app:Worker', pool: {size: 2}}", root=root)
+    shop.write("fault", "init")
+
+    done = shop.otp("upgrade")
+    assert done.returncode == 1
+    assert "see `otp status` for the children that are down" in done.stderr
+
+    eventually(lambda: shop.rows()["shop/pool/1"]["status"] == "failed", within=COMMAND_SECONDS_MAX)
+    (shop.folder / "fault").unlink()
+    if not root:
+        shop.must("upgrade")
+
+    eventually(lambda: shop.otp("status").returncode == 0, within=COMMAND_SECONDS_MAX)
     assert shop.pids() == before
 
 
@@ -333,6 +357,77 @@ def test_a_program_that_is_stopped_during_an_upgrade_really_stops(shop):
 
     assert has_stopped
     assert command.returncode == 0
+
+
+@contextmanager
+def old_version_stopping(shop):
+    """Upgrades the node, whose last worker does not stop before the end of the block."""
+    shop.write("hold", "")
+    with subprocess.Popen(shop.command("upgrade"), cwd=shop.folder) as command:
+        try:
+            eventually((shop.folder / "held").exists, within=COMMAND_SECONDS_MAX)
+            yield
+        finally:
+            (shop.folder / "hold").unlink()
+    assert command.returncode == 0
+
+
+SLOW_TO_STOP = "{id: worker, start: 'app:Worker', shutdown: 100}"
+
+
+@pytest.mark.long
+def test_stops_and_starts_are_refused_while_the_old_version_shuts_down(shop):
+    before = shop.run(
+        f"{{id: data, children: [{DB}, {{id: idle, {SLEEP}, autostart: false}}]}}", SLOW_TO_STOP
+    )
+
+    with old_version_stopping(shop):
+        for words in ("stop data/db", "stop --keep data/db", "start data/idle"):
+            done = shop.otp(*words.split())
+            assert done.returncode == 1
+            assert "an upgrade is under way" in done.stderr
+
+    assert shop.pids() == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("place", ["{}", "{{id: group, children: [{}]}}"], ids=["root", "group"])
+def test_a_transient_program_that_finishes_meanwhile_does_not_run_again(shop, place):
+    script = "echo ran >> ran; until [ -e held ]; do sleep 0.1; done"
+    once = f"{{id: once, command: [sh, -c, '{script}'], restart: transient}}"
+    before = shop.run(place.format(once), SLOW_TO_STOP)
+    (pid,) = [pid for path, pid in before.items() if path.endswith("/once")]
+
+    with old_version_stopping(shop):
+        eventually(lambda: not psutil.pid_exists(pid), within=COMMAND_SECONDS_MAX)
+
+    assert (shop.folder / "ran").read_text() == "ran\n"
+    assert shop.must("status", "--strict") == "all is well\n"
+
+
+@pytest.mark.long
+def test_the_way_back_stops_a_program_that_was_added_meanwhile(shop):
+    with begin_slow_upgrade(shop, DB, "{id: extra, children: []}") as command:
+        rows = shop.rows()
+        with otp.connect("shop") as node:
+            late = node.start_child("extra", otp.ChildSpec("late", command=["sleep", "600"]))
+        os.kill(rows["shop/worker"]["pid"], signal.SIGKILL)
+        (shop.folder / "slow").unlink()
+        said = command.stderr.read().decode()
+
+    assert "has returned to" in said
+    assert shop.pids()["shop/db"] == rows["shop/db"]["pid"]
+    assert not psutil.pid_exists(late.pid)
+
+
+@pytest.mark.long
+def test_a_pull_in_a_clone_inside_the_project_does_not_prevent_it(shop):
+    shop.write("ballot/deploy/otp-only/pyproject.toml", "")
+    shop.write("ballot/otp/__init__.py", "")
+    shop.run(WORKER)
+    shop.write("ballot/otp/__init__.py", "# pulled")
+
+    shop.must("upgrade")
 
 
 @pytest.mark.long
