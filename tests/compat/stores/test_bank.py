@@ -1,6 +1,7 @@
 """The folders, exports and backups of durable actors open with all that `bank.py` has saved."""
 
 import contextlib
+import json
 
 import pytest
 from stored_bank import OWNER
@@ -43,6 +44,22 @@ def test_a_backup_is_restored(data, patients):
     with bank(data / "from-backup", "a", patients) as node:
         durable("--restore", data / "backup.zip")
         check(node, patients)
+
+
+@pytest.mark.parametrize(
+    ("folder", "names", "others"),
+    [("three", "abc", []), ("one", "a", ["accounts", "patients"])],
+    ids=["its own", "another"],
+)
+@pytest.mark.parametrize("archive", archives("-stores", after="b2cae459"))
+def test_a_backup_still_identifies_its_data_folder(data, folder, names, others):
+    with bank(data / folder, names, Patient) as node:
+        account(node, "ann").deposit(0)
+        patient(node, "dora").forget("cancelled")
+        saved = json.loads(durable("--backup", data / "backup.zip", "--json"))
+
+    assert sorted(saved["other_data"]) == others
+    assert len([*data.glob("backup.kept-*.zip")]) == bool(others)
 
 
 def check(node, patients):
