@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent import futures
 from contextlib import suppress
 from functools import partial
+from itertools import takewhile
 from typing import Any, ClassVar
 
 from otp.client.run_dir import socket_in
@@ -35,6 +36,8 @@ SENT_MAX = 2
 ITEMS_SENT_MAX = 8
 """The same for small items of a `map`, if the program can take them back. Then the threads and
 processes wait for each other less often."""
+EARLIER = "otp_earlier_results"
+"""See `FutureChunk`."""
 
 
 class PoolCall(ThreadCall):
@@ -305,7 +308,11 @@ class Chunk(Item):
 
 
 class FutureChunk(Chunk):
-    """A chunk that a replaced `submit` has passed on. Its future gets the list of results."""
+    """A chunk that a replaced `submit` has passed on.
+
+    Its future gets the list of results, or the first exception. In that case, the attribute
+    `EARLIER` of the future has the results before it.
+    """
 
     __slots__ = ("future",)
 
@@ -315,6 +322,7 @@ class FutureChunk(Chunk):
         self.receiver = partial(_set_results, future)
 
     begin = FutureCall.begin
+    cancel = FutureCall.cancel
 
     def forget(self) -> None:
         self.future.__init__()  # type: ignore[misc]  # as in `FutureCall`
@@ -322,8 +330,13 @@ class FutureChunk(Chunk):
 
 
 def _set_results(future: futures.Future[Any], results: list[Any]) -> None:
-    with printing_errors(), suppress(futures.InvalidStateError):  # it may have been cancelled
-        future.set_result(results)
+    values = list(takewhile(lambda result: type(result) is not Failure, results))
+    with printing_errors(), suppress(futures.InvalidStateError):  # the program has settled it
+        if len(values) == len(results):
+            future.set_result(values)
+        else:
+            setattr(future, EARLIER, values)
+            set_exception(future, results[len(values)].error)
 
 
 def _name(function: Callable[..., Any], arguments: Iterable[Any]) -> str:

@@ -15,7 +15,7 @@ from itertools import islice
 from types import CoroutineType
 from typing import Any
 
-from otp.tasks.pool_calls import Failure
+from otp.tasks.pool_calls import EARLIER
 from otp.tasks.runner import PoolRunner
 from otp.worker import process_end
 
@@ -43,13 +43,13 @@ def _values(
 ) -> Iterator[Any]:
     try:
         while added:
-            values = [added[0].result(min(end - time.monotonic(), threading.TIMEOUT_MAX))]
+            added[0].exception(min(end - time.monotonic(), threading.TIMEOUT_MAX))  # only waits
+            yield from getattr(added[0], EARLIER, ())
+            values = [added[0].result()]
             added.popleft()
             if has_chunks:
                 values = values[0][::-1]
             while values:
-                if type(values[-1]) is Failure:
-                    raise values.pop().error
                 yield values.pop()  # nothing here refers to it any more
             added.extend(islice(others, 1))
     finally:

@@ -45,6 +45,16 @@ def test_such_a_chunk_yields_the_results_before_a_failure(executor, fail, error,
     assert executor.submit.call_count == 1
 
 
+def test_the_future_of_such_a_chunk_has_its_exception(executor):
+    submit, calls = executor.submit, []
+    executor.submit = lambda *call: calls.append(submit(*call)) or calls[-1]
+
+    executor.map(int, "123x", chunksize=2)
+
+    assert calls[0].result() == [1, 2]
+    assert isinstance(calls[1].exception(), ValueError)
+
+
 def test_such_a_map_has_a_timeout_and_cancels_its_calls(executor):
     calls = [futures.Future(), futures.Future()]
     executor.submit.side_effect = calls
