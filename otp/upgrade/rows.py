@@ -15,6 +15,8 @@ def with_kept(rows: Sequence[ProcessInfo], kept: Iterable[ChildProcess]) -> list
     found = list(rows)
     for process in kept:
         if process.wait_status is not None:
+            # Its supervisor may still have it, and has not heard of the exit.
+            found = [row for row in found if row.pid != process.os_pid]
             continue
 
         parts = process.path.split("/")

@@ -28,7 +28,6 @@ from otp.core.requests import (
     RestartChild,
     Rollback,
     StopChild,
-    TerminateChild,
     Update,
     UpdateCode,
     Upgrade,
@@ -167,10 +166,9 @@ class Upgrader:
             case Reload() | Update() | UpdateCode() | Deploy() | Rollback() if self.is_active:
                 # The way back would not know what an update had changed.
                 respond(_UNDER_WAY)
-            case StopChild() | TerminateChild() | RestartChild() | KeepStopped() if (
-                self._is_keeping
-            ):
+            case StopChild() | RestartChild() | KeepStopped() if self._is_keeping:
                 # A program would only seem to stop, and the next version would undo a start.
+                # `TerminateChild` passes, since workers use it in their own shutdown.
                 respond(_UNDER_WAY)
             case _:
                 return False
@@ -264,6 +262,11 @@ class Upgrader:
     def _leave(self, version: Version) -> None:
         self._next = version
         self._attach()
+        # At once, and not when their turn comes: a supervisor that is shutting down would ignore
+        # an exit. In this way, its successor hears of it, and applies the tree's rules.
+        for process in self._spawner.processes.values():
+            if self.keeps(process):
+                self.set_aside(process)
         self._node.shut_down()
 
     def _attach(self) -> None:
@@ -429,7 +432,19 @@ class Upgrader:
             self._reactor.after(RECHECK_SECONDS, lambda: self.failed(problem))
             return
         self._node.report_problem(f"the upgrade is being undone: {self._problem}")
+        self._record_requests()
         self._leave(self._way_back)
+
+    def _record_requests(self) -> None:
+        """Remembers the children that were stopped or started by hand in this version."""
+        for address, spec in _own_children(self._supervisors.tree):
+            child = self._supervisors.child(address)
+            if child.parent is not None and not child.is_enabled:
+                self._states[address] = STOPPED
+            elif child.process is not None and not spec.autostart:
+                self._states[address] = RUNNING
+            elif child.process is not None and self._states.get(address) == STOPPED:
+                del self._states[address]
 
     def zygote_exited(self) -> None:
         """The programs have died with the zygote, so the tree starts afresh."""
@@ -497,6 +512,8 @@ class Upgrader:
         # Any other stop is a real one: by a request, by a strategy, or by a root that gives up.
         if not self._is_keeping or process.address not in self._declared:
             return False
+        if process.owner is self:
+            return True  # even if it has exited since
         is_running = process.state is ProcessState.STARTED and not process.is_killed
         return is_running and process.spec.kind == "program"
 

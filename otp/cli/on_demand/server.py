@@ -21,6 +21,7 @@ from otp.core.errors import OtpError, SupervisorError
 from otp.core.node_files import run_marker
 from otp.core.paths import is_within
 from otp.core.requests import (
+    GetConditions,
     ListUpdates,
     NodeInfo,
     ProcessInfo,
@@ -52,6 +53,15 @@ class Server:
 
     def wake(self) -> frozenset[int]:
         """Starts the child if it is stopped. Returns its pids, or none if it is not ready yet."""
+        try:
+            return self._wake()
+        except OtpError:
+            with suppress(OtpError):
+                if any(one.kind == "upgrading" for one in self._ask(GetConditions()).found):
+                    return frozenset()  # the client can wait for the next version of the node
+            raise
+
+    def _wake(self) -> frozenset[int]:
         if not self._try_lock(fcntl.LOCK_SH):
             return frozenset()
 

@@ -15,6 +15,7 @@ import pytest
 import otp
 from otp.testing import eventually
 from tests.otp.upgrade.shops import APP, COMMAND_SECONDS_MAX, DB, SLEEP, WORKER
+from tests.support.ports import ports_in_a_row
 from tests.support.terminal import on_terminal
 
 SERVER = """
@@ -360,7 +361,7 @@ def test_a_program_that_is_stopped_during_an_upgrade_really_stops(shop):
 
 
 @contextmanager
-def old_version_stopping(shop):
+def old_version_stopping(shop, code=0):
     """Upgrades the node, whose last worker does not stop before the end of the block."""
     shop.write("hold", "")
     with subprocess.Popen(shop.command("upgrade"), cwd=shop.folder) as command:
@@ -369,7 +370,7 @@ def old_version_stopping(shop):
             yield
         finally:
             (shop.folder / "hold").unlink()
-    assert command.returncode == 0
+    assert command.returncode == code
 
 
 SLOW_TO_STOP = "{id: worker, start: 'app:Worker', shutdown: 100}"
@@ -386,7 +387,73 @@ def test_stops_and_starts_are_refused_while_the_old_version_shuts_down(shop):
             done = shop.otp(*words.split())
             assert done.returncode == 1
             assert "an upgrade is under way" in done.stderr
+        with otp.connect("shop") as node:
+            node.terminate_child("data", "db")  # as in a worker's `on_stop`, which must go on
 
+    assert shop.pids() == before
+
+
+def kill_and_wait(pid):
+    os.kill(pid, signal.SIGKILL)
+    eventually(lambda: not psutil.pid_exists(pid), within=COMMAND_SECONDS_MAX)
+
+
+@pytest.mark.long
+def test_the_rules_of_the_tree_apply_to_programs_that_die_meanwhile(shop):
+    group = f"{{id: app, strategy: rest_for_one, children: [{DB}, {{id: web, {SLEEP}}}]}}"
+    before = shop.run(group, f"{{id: once, {SLEEP}, restart: never}}", SLOW_TO_STOP)
+
+    with old_version_stopping(shop):
+        kill_and_wait(before["shop/app/db"])
+        kill_and_wait(before["shop/once"])
+        assert before["shop/app/db"] not in shop.pids().values()
+
+    eventually(lambda: shop.pids()["shop/app/web"] not in (0, before["shop/app/web"]), within=30)
+    assert shop.rows()["shop/once"]["status"] == "failed"
+
+
+@pytest.mark.long
+def test_an_essential_program_that_ends_meanwhile_stops_the_node(shop):
+    before = shop.run(f"{{id: main, {SLEEP}, restart: never, essential: true}}", SLOW_TO_STOP)
+
+    with old_version_stopping(shop, code=1):
+        kill_and_wait(before["shop/main"])
+
+    eventually(lambda: shop.otp("ps").returncode == 1, within=COMMAND_SECONDS_MAX)
+
+
+@pytest.mark.long
+def test_a_client_of_a_server_on_demand_waits_for_the_next_version(shop):
+    inner = ports_in_a_row(2)
+    server = f"command: [{sys.executable}, -m, http.server, '{inner}', -b, 127.0.0.1]"
+    relay = f"command: [{sys.executable}, -m, otp, on-demand, site, --to, '127.0.0.1:{inner}']"
+    shop.run(
+        f"{{id: site, {server}, autostart: false, ready: {{tcp: '127.0.0.1:{inner}'}}}}",
+        f"{{id: relay, {relay}, socket: '127.0.0.1:{inner + 1}'}}",
+        SLOW_TO_STOP,
+    )
+
+    with old_version_stopping(shop):
+        client = socket.create_connection(("127.0.0.1", inner + 1), COMMAND_SECONDS_MAX)
+        client.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
+        eventually(lambda: "for a client" in shop.otp("logs", "relay").stdout, within=30)
+
+    with client:
+        assert client.recv(12) == b"HTTP/1.0 200"
+
+
+@pytest.mark.long
+def test_the_way_back_keeps_the_stops_and_starts_of_the_new_version(shop):
+    later = f"{{id: later, {SLEEP}, autostart: false}}"
+    with begin_slow_upgrade(shop, f"{{id: data, children: [{DB}, {later}]}}") as command:
+        shop.must("stop", "data/db")
+        shop.must("start", "data/later")
+        before = shop.pids()
+        os.kill(shop.rows()["shop/worker"]["pid"], signal.SIGKILL)
+        (shop.folder / "slow").unlink()
+        said = command.stderr.read().decode()
+
+    assert "has returned to" in said
     assert shop.pids() == before
 
 
