@@ -439,11 +439,12 @@ class Upgrader:
         """Remembers the children that were stopped or started by hand in this version."""
         for address, spec in _own_children(self._supervisors.tree):
             child = self._supervisors.child(address)
+            runs = child.is_active if isinstance(spec, WireSupervisor) else bool(child.process)
             if child.parent is not None and not child.is_enabled:
                 self._states[address] = STOPPED
-            elif child.process is not None and not spec.autostart:
+            elif runs and not spec.autostart:
                 self._states[address] = RUNNING
-            elif child.process is not None and self._states.get(address) == STOPPED:
+            elif runs and self._states.get(address) == STOPPED:
                 del self._states[address]
 
     def zygote_exited(self) -> None:

@@ -413,6 +413,20 @@ def test_the_rules_of_the_tree_apply_to_programs_that_die_meanwhile(shop):
 
 
 @pytest.mark.long
+def test_a_job_that_exceeds_its_time_meanwhile_has_failed(shop):
+    polite = "command: [sh, -c, 'trap \"exit 0\" TERM; sleep 600 & wait']"
+    shop.run(f"{{id: job, {polite}, schedule: '0 0 1 1 *', run_timeout: 5s}}", SLOW_TO_STOP)
+    shop.must("start", "job")
+    due = time.monotonic() + 5
+
+    with old_version_stopping(shop):
+        eventually(lambda: time.monotonic() > due + 1, within=COMMAND_SECONDS_MAX)
+
+    eventually(lambda: shop.rows()["shop/job"]["pid"] == 0, within=COMMAND_SECONDS_MAX)
+    assert "run_timeout" in shop.rows()["shop/job"]["last_exit"]
+
+
+@pytest.mark.long
 def test_an_essential_program_that_ends_meanwhile_stops_the_node(shop):
     before = shop.run(f"{{id: main, {SLEEP}, restart: never, essential: true}}", SLOW_TO_STOP)
 
@@ -443,8 +457,9 @@ def test_a_client_of_a_server_on_demand_waits_for_the_next_version(shop):
 
 
 @pytest.mark.long
-def test_the_way_back_keeps_the_stops_and_starts_of_the_new_version(shop):
-    later = f"{{id: later, {SLEEP}, autostart: false}}"
+@pytest.mark.parametrize("kind", [SLEEP, f"children: [{DB}]"], ids=["program", "group"])
+def test_the_way_back_keeps_the_stops_and_starts_of_the_new_version(shop, kind):
+    later = f"{{id: later, {kind}, autostart: false}}"
     with begin_slow_upgrade(shop, f"{{id: data, children: [{DB}, {later}]}}") as command:
         shop.must("stop", "data/db")
         shop.must("start", "data/later")
