@@ -76,7 +76,7 @@ def lines(found: Status, facts: Facts, run_dir: str, node_options: Sequence[str]
 def show_retried(rows: Sequence[ProcessInfo], run_dir: str, node_options: Sequence[str]) -> None:
     """Tells stderr which children have not started, although their supervisor has, and why."""
     down = [row for row in rows if is_down(row) and (row.last_exit or row.waits)]
-    failures = _of_children(down, (), {}, run_dir)
+    failures = _of_children(down, (), {}, run_dir, is_recent=True)
     for line in _entries(failures, sys.stderr, node_options, _rows_of(sys.stderr)):
         print(line, file=sys.stderr)
 
@@ -105,9 +105,17 @@ def _some(paths: Sequence[str]) -> str:
 
 
 def _of_children(
-    failing: Sequence[ProcessInfo], warnings: Sequence[NodeWarning], parts: Parts, run_dir: str
+    failing: Sequence[ProcessInfo],
+    warnings: Sequence[NodeWarning],
+    parts: Parts,
+    run_dir: str,
+    *,
+    is_recent: bool = False,
 ) -> list[Failure]:
-    """Returns the entries of children. Those that only wait for another one come last."""
+    """Returns the entries of children. Those that only wait for another one come last.
+
+    `is_recent`: they have only just failed, so the logger may still have their output to write.
+    """
     rows = {row.path: row for row in sorted(failing, key=lambda row: not row.last_exit)}
     by_path: dict[str, list[NodeWarning]] = {path: [] for path in rows}
     for warning in warnings:
@@ -126,7 +134,8 @@ def _of_children(
         if has_failed or any(warning.kind in _WITH_OUTPUT for warning in by_path[path]):
             failure.log = path
             if not is_explained_below:
-                _, failure.output = failed_output(run_dir, path, 0.0, time.time())
+                until = 0.0 if is_recent else time.time()
+                _, failure.output = failed_output(run_dir, path, 0.0, until)
         if others:
             how = "also waiting" if rows[path].waits else "with the same exit"
             failure.notes.append(f"{how}: {_some(others)}")
