@@ -72,6 +72,8 @@ class Bank:
 
     def kill(self, victim, draw):
         nodes, shard = self.nodes, draw.randrange(SHARDS)
+        if victim in VICTIMS_OF_THREE:
+            nodes.complete()  # the promise is for one loss at a time, so a refill must have ended
         name = nodes.writer(shard) if victim in ("writer", "frozen") else draw.choice(self.names)
         if victim == "node":  # only its first process: the others must follow
             os.kill(nodes.running[name].processes()[0].pid, signal.SIGKILL)
@@ -88,7 +90,6 @@ class Bank:
                 nodes.writer(shard, self.names.replace(name, ""))
                 self.wait_for_calls()
         elif victim == "folder":
-            nodes.complete()  # the promise is for the loss of one disk at a time
             nodes.lose_folder(name)
             nodes.start(name)
         else:
