@@ -212,6 +212,10 @@ class Reactor:
         """Makes `run` return after this round."""
         self._running = False
 
+    def cancel_stop(self) -> None:
+        """Takes back a `stop` of this round, if there was one."""
+        self._running = True
+
     def run(self) -> None:
         """Runs rounds until `stop` is called."""
         self._running = True

@@ -179,11 +179,28 @@ def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root)
     assert shop.pids() == before
 
 
+ZYGOTE_DEATHS = {
+    "as it is told to wait": (
+        "zygote/zygote.py",
+        r"self\._hold\(kept\)",
+        "os.kill(os.getpid(), 9)",
+    ),
+    "in the last round of the event loop": (
+        "node/node.py",
+        r"if self\._stopping_services:\s+self\._reactor\.stop\(\)",
+        r"\g<0>; os.kill(self._spawner.zygote.pid, 9); "
+        r"os.waitid(os.P_PID, self._spawner.zygote.pid, os.WEXITED | os.WNOWAIT); "
+        r"self._reactor.at_end_of_round(self._spawner._zygote_exit_seen)",
+    ),
+}
+
+
 @pytest.mark.long
-def test_the_node_outlives_a_zygote_that_dies_as_it_is_told_to_wait(shop):
+@pytest.mark.parametrize("moment", ZYGOTE_DEATHS)
+def test_the_node_outlives_a_zygote_that_dies(shop, moment):
     shop.python = shop.install("old", "1.0.0")
     new = shop.install("new", "1.1.0")
-    shop.edit("old", "zygote/zygote.py", r"self\._hold\(kept\)", "os.kill(os.getpid(), 9)")
+    shop.edit("old", *ZYGOTE_DEATHS[moment])
     before = shop.run(DB)
 
     done = shop.otp("upgrade", python=new)
