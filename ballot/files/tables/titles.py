@@ -208,6 +208,8 @@ def _has_headings(rows: Rows, *, is_spaced: bool) -> bool:
             return True
     if is_spaced or not mostly(len(row) == len(first) for row in below):
         return False
+    if not later.isdisjoint(first) and _can_be_lists(rows):
+        return False  # "Ward" is a candidate in `Ben,Ward`, if others have voted for Ben
     if any(map(meaning_of, own.values())):
         return True
     has_columns = mostly(any(row[1:]) for row in below)

@@ -130,6 +130,8 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Chair/v0,Mon 10:00/v1,Mon 10:00/v2,Fri 9:00/v3,Tue 11:00", "plurality", "Mon 10:00", 4),
         ("Board/Ann,Ben/Cat,Dan/Cat,Eve/Cat,Dan/Fay,Dan/Cat,Eve", "approval", "Cat", 6),
         ("Board/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben", "irv", "Ann", 4),
+        ("Board/Ben,Ward/Ann,Cy/Cy,Ben/Ann,Ben", "approval", "Ben", 4),
+        ("Board/Cy;House/Cy;Ann/Ann;Cy/Ben;Cy", "approval", "Cy", 4),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
