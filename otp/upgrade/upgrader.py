@@ -66,6 +66,9 @@ class Node(Protocol):
     def shut_down(self) -> None:
         """Stops both trees, and then leaves the event loop."""
 
+    def take_signals(self) -> bytes:
+        """Returns the numbers of the signals that the event loop has not yet seen."""
+
     def prepare_exec(self) -> tuple[int, int]:
         """Finishes all writes. Returns the descriptors of the control and mailroom sockets."""
 
@@ -279,6 +282,8 @@ class Upgrader:
         assert self._next is not None
         # No loop reads signals any more. Blocked ones stay pending for the next version.
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+        for number in {*self._node.take_signals()}.intersection(_SIGNALS):
+            os.kill(os.getpid(), number)  # it came after the loop's last look
         zygote = self._spawner.hold_zygote()
         if zygote is None:
             return

@@ -211,6 +211,20 @@ def test_the_node_outlives_a_zygote_that_dies(shop, moment):
 
 
 @pytest.mark.long
+def test_a_sigterm_after_the_last_round_of_the_old_version_stops_the_node(shop):
+    shop.python = shop.install("old", "1.0.0")
+    new = shop.install("new", "1.1.0")
+    term = r"os.kill(os.getpid(), signal.SIGTERM); \g<0>"
+    shop.edit("old", "node/node.py", r"self\._upgrade\.execute\(\)", term)
+    before = shop.run(DB)
+
+    assert shop.otp("upgrade", python=new).returncode == 1
+
+    eventually(lambda: shop.otp("ps").returncode == 1, within=COMMAND_SECONDS_MAX)
+    eventually(lambda: not psutil.pid_exists(before["shop/db"]), within=COMMAND_SECONDS_MAX)
+
+
+@pytest.mark.long
 def test_a_program_that_dies_between_the_versions_does_not_count_as_kept(shop):
     shop.python = shop.install("old", "1.0.0")
     new = shop.install("new", "1.1.0")
