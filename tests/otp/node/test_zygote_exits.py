@@ -8,6 +8,7 @@ import pytest
 
 import otp
 from otp.node.node import ZYGOTE_EXITS_MAX, ZYGOTE_EXITS_SECONDS, NodeProcess
+from otp.supervisor.spawner import Spawner
 from otp.testing import eventually
 from tests.otp.durable.commands import on
 from tests.otp.programs import is_one_line
@@ -24,6 +25,17 @@ def test_only_recent_exits_make_the_node_give_up(monkeypatch, interval, gives_up
         NodeProcess.zygote_exited(node, [])
 
     assert node._give_up.called == gives_up
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_the_exit_of_a_zygote_is_not_held_against_its_successor(is_replaced):
+    spawner = Mock(_zygote_exit=7)
+    if is_replaced:  # the read reaches the end of the channel, and the node starts another zygote
+        spawner._read_zygote.side_effect = lambda: setattr(spawner, "zygote", Mock())
+
+    Spawner._zygote_exit_seen(spawner)
+
+    assert spawner._zygote_lost.called != is_replaced
 
 
 @pytest.mark.long
