@@ -26,6 +26,9 @@ COUNT_HEADINGS = {
 }
 """Headings that always mean a number of ballots. `writers.ballots_csv` writes "Votes"."""
 
+ID_HEADINGS = {"id", "name", "voter"}
+"""Unlike "Ward", these are nobody's name."""
+
 NOBODY = {
     "abstain", "abstained", "abstention", "abstentions", "enthaltung", "enthaltungen", "invalid",
     "spoilt", "ungültig",

@@ -101,6 +101,8 @@ def read_marked(table: SourceTable) -> Reading | None:
     ):
         _check_marks(table)
         return None
+    if len(columns) == 1 and _begins_with_answer(body, columns[0]):
+        return None
     _check_only_ones(body, columns)
 
     counts = [j for j in table.all if j not in columns and meaning_of(body.headings[j]) == "count"]
@@ -136,6 +138,16 @@ def read_marked(table: SourceTable) -> Reading | None:
         out=out,
         cost=cost,
     )
+
+
+def _begins_with_answer(body: Body, j: int) -> bool:
+    """Returns whether a column is like `Reject, Approve, Reject`: it has no marks for "Reject"."""
+    told, heading = body.table.told, body.headings[j]
+    if told.heading or told.shape or body.candidates or kind_of(heading) != "text":
+        return False
+    # Among other marks, such as "x" or "yes", it is just a repeated heading.
+    cells = body.table.columns[j]
+    return cells.count(heading) > 1 and any(key(cell).startswith("approve") for cell in cells)
 
 
 def _end_of_votes(table: SourceTable) -> int:

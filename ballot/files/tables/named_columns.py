@@ -10,7 +10,7 @@ from itertools import accumulate, combinations, groupby, takewhile
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.tables.comments import HEADING_WORDS
 from ballot.files.tables.form_questions import IMPORT_IDS
-from ballot.files.tables.headings import NOBODY, is_sum, meaning_of, numbered, words_of
+from ballot.files.tables.headings import ID_HEADINGS, NOBODY, is_sum, meaning_of, numbered, words_of
 from ballot.files.tables.marked_columns import VOTES, check_width, chosen_question, numbers_mean
 from ballot.files.tables.questions import Answer, Doubt, UnreadableTable, answer
 from ballot.files.tables.rank_columns import (
@@ -304,8 +304,9 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
     uses = Counter(key(name) for names in answers for name in names)
 
     above = [key(name) for j in columns for name in split_answer(headings[j], separator) if name]
-    if body.head == 0 and told.heading is None and mostly(name in uses for name in above):
-        return _names_below(Body(table, -1, 0), is_tally=is_tally)  # the first line is a ballot
+    is_ballot = mostly(name in uses for name in above) and not _has_id_heading(body)
+    if body.head == 0 and told.heading is None and is_ballot:
+        return _names_below(Body(table, -1, 0), is_tally=is_tally)
     if told.heading is None and _has_ballot_as_headings(body, separator):
         return None
 
@@ -333,6 +334,12 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
         / 4
         + (len(columns) == 1 and _is_about_voter(headings[columns[0]])),
     )
+
+
+def _has_id_heading(body: Body) -> bool:
+    """Returns whether a line such as `Name,Approve` has headings, although it has an answer too."""
+    first = key(body.headings[0])
+    return first in ID_HEADINGS and not any(first in map(key, row) for row in body.rows)
 
 
 def _has_ballot_as_headings(body: Body, separator: str) -> bool:

@@ -16,7 +16,7 @@ from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet
 from ballot.files.tables.clear_headings import CHOICE_WORDS
 from ballot.files.tables.comments import HEADING_WORDS
-from ballot.files.tables.headings import meaning_of, numbered, words_of
+from ballot.files.tables.headings import ID_HEADINGS, meaning_of, numbered, words_of
 from ballot.files.tables.named_columns import ANSWERS_MIN
 from ballot.files.tables.questions import Doubt, ReadOptions, answer
 from ballot.files.tables.roles import HEAD_ROWS_MAX, Reading, SourceTable, is_no_name, mostly
@@ -27,7 +27,7 @@ _BETWEEN_CELLS = re.compile(r"[,;|]\S|\t")
 _QUESTION = re.compile(r".*\b(?:you|your|should|vote)\b.*\?")
 """A question to the voter. Others can be options, such as the title of a film."""
 
-_SURE_HEADINGS = CHOICE_WORDS | {"id", "name", "voter"}
+_SURE_HEADINGS = CHOICE_WORDS | ID_HEADINGS
 
 _SPLIT_NUMBER = re.compile(r"\d,\d")
 

@@ -132,6 +132,11 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Board/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben", "irv", "Ann", 4),
         ("Board/Ben,Ward/Ann,Cy/Cy,Ben/Ann,Ben", "approval", "Ben", 4),
         ("Board/Cy;House/Cy;Ann/Ann;Cy/Ben;Cy", "approval", "Cy", 4),
+        ("Board/Name,Approve/Pia,Approve/Ron,Reject/Sue,Reject", "plurality", "Reject", 3),
+        ("Name,Approve/Pia,Approve/Ron,Reject/Sue,Reject", "plurality", "Reject", 3),
+        ("Fee/Zoe,Reject/Al,Approve/Bo,Reject/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
+        ("Zoe,Reject/Al,Reject/Bo,Approve/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
+        ("Ann/yes/no/Ann/yes", "plurality", "Ann", 3),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
