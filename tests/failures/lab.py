@@ -6,7 +6,6 @@ import contextlib
 import json
 import os
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -190,8 +189,9 @@ class Lab:
         self.before = self.wait_until_all_run()
         self.zygote = self.before["zygote"]
         eventually(lambda: self._strangers() == 1, within=HEAL_SECONDS, what="the spare")
+        # The least, since a probe under way could hide a leak.
         self._descriptors = [
-            statistics.median_high(counts)
+            min(counts)
             for counts in zip(*(self._count_descriptors() for _ in range(9)), strict=True)
         ]
 

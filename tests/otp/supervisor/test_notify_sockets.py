@@ -62,6 +62,7 @@ def test_a_socket_whose_file_was_removed_is_replaced(sockets):
     sockets.release(1)
 
     assert os.path.exists(sockets.take(2, "web", public=False).path)
+    assert sockets.idle == {}
     sockets.release(2)
     assert folder_writes.problems() == {}
 
