@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -189,11 +190,10 @@ class Lab:
         self.before = self.wait_until_all_run()
         self.zygote = self.before["zygote"]
         eventually(lambda: self._strangers() == 1, within=HEAL_SECONDS, what="the spare")
-        # The least, since a probe under way could hide a leak.
-        self._descriptors = [
-            min(counts)
-            for counts in zip(*(self._count_descriptors() for _ in range(9)), strict=True)
-        ]
+        # A probe under way raises the node's count, which could hide a leak. It can lower the
+        # zygote's, whose spare process it takes.
+        node, zygote = zip(*(self._count_descriptors() for _ in range(9)), strict=True)
+        self._descriptors = [min(node), statistics.median_high(zygote)]
 
     def stop(self):
         self.process.terminate()
