@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from otp.replication import events as r
 from otp.replication.backoff import Backoff
-from otp.replication.candidate import WriterCandidate
+from otp.replication.candidate import HAND_OVER_SECONDS_MAX, WriterCandidate
 from otp.replication.local_copy import InvariantViolated, LocalCopy, LogReader
 from otp.replication.messages import (
     RECOVERY_EPOCHS,
@@ -200,6 +200,11 @@ class FollowerMachine:
                 self.candidate.no_copy(message)
             case HandOver():
                 self._take_over(message)
+            case Join() if self.copy.voter and message.epoch > self.copy.promised:
+                # The record names this copy as the writer, but `HandOver` has not arrived. If its
+                # sender had already been replaced, no exit will tell the followers either.
+                if now - self._asked_at >= HAND_OVER_SECONDS_MAX:
+                    self._get_record(now)
             case Leave() if message.epoch >= self.copy.promised:
                 if message.incarnation == self.copy.incarnation:
                     self._stop(r.Dismissed())

@@ -56,6 +56,11 @@ def test_a_seed_of_ci_detects_each_bug(name: str) -> None:
     assert any(problem and text in problem for problem in problems)
 
 
+def test_a_successor_takes_over_if_a_replaced_writer_has_lost_its_hand_over() -> None:
+    """The followers monitor the writer's replacement, and only the empty copies read the record."""
+    assert run(704130844).problem is None
+
+
 def test_a_process_that_never_returns_fails_its_run(monkeypatch: pytest.MonkeyPatch) -> None:
     def spin() -> None:
         while True:
