@@ -145,9 +145,13 @@ def _begins_with_answer(body: Body, j: int) -> bool:
     told, heading = body.table.told, body.headings[j]
     if told.heading or told.shape or body.candidates or kind_of(heading) != "text":
         return False
-    # Among other marks, such as "x" or "yes", it is just a repeated heading.
-    cells = body.table.columns[j]
-    return cells.count(heading) > 1 and any(key(cell).startswith("approve") for cell in cells)
+    table = body.table
+    if table.rows.count(table.rows[body.head]) > 1:
+        return False  # each page repeats the headings
+    # Among other marks, such as "x" or "yes", the name is a mark too.
+    others = {key(cell) for cell in table.columns[j] if cell and kind_of(cell) != "text"}
+    is_repeated = table.columns[j].count(heading) > 1
+    return is_repeated and others in ({"approve"}, {"approved"})
 
 
 def _end_of_votes(table: SourceTable) -> int:

@@ -304,7 +304,7 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
     uses = Counter(key(name) for names in answers for name in names)
 
     above = [key(name) for j in columns for name in split_answer(headings[j], separator) if name]
-    is_ballot = mostly(name in uses for name in above) and not _has_id_heading(body)
+    is_ballot = mostly(name in uses for name in above) and not _has_id_heading(body, words)
     if body.head == 0 and told.heading is None and is_ballot:
         return _names_below(Body(table, -1, 0), is_tally=is_tally)
     if told.heading is None and _has_ballot_as_headings(body, separator):
@@ -336,8 +336,11 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
     )
 
 
-def _has_id_heading(body: Body) -> bool:
+def _has_id_heading(body: Body, words: Sequence[str]) -> bool:
     """Returns whether a line such as `Name,Approve` has headings, although it has an answer too."""
+    marks = {key(word) for word in words if kind_of(word) == "mark"} - {"approve", "approved"}
+    if marks and all(kind_of(heading) == "text" for heading in body.headings):
+        return False  # `Name,Ann` above "yes" and "Ann" is for `read_marked`
     first = key(body.headings[0])
     return first in ID_HEADINGS and not any(first in map(key, row) for row in body.rows)
 

@@ -137,6 +137,8 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Fee/Zoe,Reject/Al,Approve/Bo,Reject/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
         ("Zoe,Reject/Al,Reject/Bo,Approve/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
         ("Ann/yes/no/Ann/yes", "plurality", "Ann", 3),
+        ("Name,Fee/Al,Approve/Bo,Approve/Cy,/Name,Fee/Di,Approve/Ed,", "plurality", "Fee", 5),
+        ("Name,Ann/Al,Approve/Bo,Ann/Cy,Approve/Di,yes", "plurality", "Ann", 4),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
