@@ -18,7 +18,7 @@ from otp.supervisor.running import Child, RunningSupervisor
 from otp.updates.deploy_plan import is_one_child, leaves
 from otp.updates.drain import serves
 from otp.updates.held_up import held_up_by, is_starting, lasting_children, stopped_blocker, way_past
-from otp.updates.migrations import holding_migrations, migrations_of
+from otp.updates.migrations import holding_migrations, keeps_failing, migrations_of
 from otp.updates.outgoing import START_SECONDS_MAX
 from otp.updates.steps import Steps
 from otp.updates.update import Update
@@ -82,13 +82,27 @@ class NextStep:
         if root is None or root.is_stopping:
             return ""
         return (
-            ((self._past_link() or self._past_outage()) if has_failed else "")
+            ((self._past_wait() or self._past_link() or self._past_outage()) if has_failed else "")
             or stopped_blocker(root, self._releases.link)
             or self._past_migration(has_failed=has_failed)
             or self._past_release(has_failed=has_failed)
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
             or _past_give_up(root)
         )
+
+    def _past_wait(self) -> str:
+        """Names the migration if the update has waited for it in vain, so no new code is at fault.
+
+        A restart of its group has run it again, with the outgoing code.
+        """
+        path = self._update.trial.held_up_path
+        for member in holding_migrations(self._supervisors):
+            if keeps_failing(member.child) and path in held_up_by(member.child):
+                return (
+                    f"{member.display_path} has run again and failed, so {path} had no trial; "
+                    f"repeat the {self._update.kind}, which then does not wait for it"
+                )
+        return ""
 
     def _link_suspect(self) -> str:
         """Returns the address of the program whose probe has kept the link from moving, if any."""

@@ -539,6 +539,8 @@ class ProcessReplacer:
             self._update.check_cancelled()
             if self._update.is_undo_due:  # report the crash, and not the wait that it has caused
                 self._update.check_trial()
+        if error_word(answer) == "waiting" and not self._update.trial.is_undoing:
+            self._update.trial.held_up_path = child
         aborted = UpdateAborted
         # A deploy treats this case apart, since the supervisor may come back.
         if supervisor is None or supervisor.is_stopping:

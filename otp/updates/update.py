@@ -39,6 +39,8 @@ class Trial(msgspec.Struct):
     crash: str = ""
     """The first failure of the new code."""
     crashed_path: str = ""
+    held_up_path: str = ""
+    """The child that has ended the update, because an earlier sibling never got ready."""
     has_passed: bool = False
     """The trial of a deploy or rollback is over, so a crash is an ordinary one."""
     is_committed: bool = False

@@ -37,6 +37,8 @@ ONLY_READ = ("logs", "events", "ps", "status", "diff", "check", "wait")
 SKIP = ("deploy", "--no-migrate")
 REVERSE = "reverse the newer migration"
 """The only advice that is not a command of `otp`."""
+REPEAT = "which then does not wait for it"
+"""Advises the same command once more, since the tree has changed while it ran."""
 TOO_LATE = "otp deploy: not running: "
 """A crash loop has ended the node while the command was starting. Once a node has accepted a
 deploy, its exit gives another message."""
@@ -260,6 +262,7 @@ class Judge:
 
             text = self._otp(*words)
             self.seen[" ".join(word for word in words if "/" not in word)] += 1
+            is_first_try = words not in tried
             tried.add(words)
             if self.chain[-1] != linked or site.is_up() != was_up:
                 advice = ()
@@ -270,6 +273,9 @@ class Judge:
             elif linked == goal and REVERSE in text and self._is_behind(goal):
                 self._reverse_migration(goal)
                 advice = ()
+            elif REPEAT in text and is_first_try:
+                self.seen["repeats"] += 1
+                advice = words
             else:
                 advice = self._advice(text, goal, tried)
         raise WayBackLost(f"release {goal} does not run after {COMMANDS_MAX} commands")

@@ -45,6 +45,14 @@ def test_a_repair_passes_although_the_old_migration_fails_and_its_group_crashes(
     assert play([882508176])["repairs"]
 
 
+def test_a_way_back_that_waits_in_vain_for_the_outgoing_migration_names_it():
+    story = []
+    seen = simulated.play(704130281, tell=story.append)
+
+    assert seen["repeats"] == 1
+    assert any("shop/migrate has run again and failed, so shop/program2" in one for one in story)
+
+
 @pytest.mark.long
 def test_many_trees_and_defects_never_lose_the_way_back():
     seen = play([*range(1, 151), 8421500])  # in the last one, nothing retries the old migration
