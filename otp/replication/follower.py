@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from otp.replication import events as r
 from otp.replication.backoff import Backoff
-from otp.replication.candidate import HAND_OVER_SECONDS_MAX, WriterCandidate
+from otp.replication.candidate import WriterCandidate
 from otp.replication.local_copy import InvariantViolated, LocalCopy, LogReader
 from otp.replication.messages import (
     RECOVERY_EPOCHS,
@@ -41,6 +41,8 @@ since after a power failure no copy could become the writer."""
 OTHERS_SECONDS = 3.0
 """Time that an empty copy leaves to the others before it wakes its log. They may be empty, too, and
 begin to read their journals only while the log sleeps."""
+REREAD_SECONDS = 5.0
+"""The pause between reads of the record, while others take this copy for their writer."""
 WAKE_SECONDS_MIN, WAKE_SECONDS_MAX = 1.0, 3600.0
 """Limits of the time before a copy wakes its log once more. It doubles each time: a copy that is
 cut off from the others stays incomplete, and each take-over adds an entry."""
@@ -203,7 +205,7 @@ class FollowerMachine:
             case Join() if self.copy.voter and message.epoch > self.copy.promised:
                 # The record names this copy as the writer, but `HandOver` has not arrived. If its
                 # sender had already been replaced, no exit will tell the followers either.
-                if now - self._asked_at >= HAND_OVER_SECONDS_MAX:
+                if now - self._asked_at >= REREAD_SECONDS:
                     self._get_record(now)
             case Leave() if message.epoch >= self.copy.promised:
                 if message.incarnation == self.copy.incarnation:

@@ -304,8 +304,9 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
     uses = Counter(key(name) for names in answers for name in names)
 
     above = [key(name) for j in columns for name in split_answer(headings[j], separator) if name]
-    is_ballot = mostly(name in uses for name in above) and not _has_id_heading(body, words)
-    if body.head == 0 and told.heading is None and is_ballot:
+    is_like_ballot = mostly(name in uses for name in above)
+    is_first_line = body.head == 0 and told.heading is None
+    if is_first_line and is_like_ballot and not _has_id_heading(body, words):
         return _names_below(Body(table, -1, 0), is_tally=is_tally)
     if told.heading is None and _has_ballot_as_headings(body, separator):
         return None
