@@ -42,7 +42,8 @@ OTHERS_SECONDS = 3.0
 """Time that an empty copy leaves to the others before it wakes its log. They may be empty, too, and
 begin to read their journals only while the log sleeps."""
 REREAD_SECONDS = 5.0
-"""The pause between reads of the record, while others take this copy for their writer."""
+"""The pause between reads of the record, while others take this copy for their writer. It is long,
+since `HandOver` is usually just late."""
 WAKE_SECONDS_MIN, WAKE_SECONDS_MAX = 1.0, 3600.0
 """Limits of the time before a copy wakes its log once more. It doubles each time: a copy that is
 cut off from the others stays incomplete, and each take-over adds an entry."""
