@@ -29,6 +29,9 @@ COUNT_HEADINGS = {
 ID_HEADINGS = {"id", "name", "voter"}
 """Unlike "Ward", these are nobody's name."""
 
+REJECTIONS = {"disapprove", "disapproved", "reject", "rejected"}
+"""The opposites of the mark "approve". They look like names, but are answers."""
+
 NOBODY = {
     "abstain", "abstained", "abstention", "abstentions", "enthaltung", "enthaltungen", "invalid",
     "spoilt", "ungültig",

@@ -15,6 +15,7 @@ from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number, rank_in_h
 from ballot.files.sheets.sheet import ENDS
 from ballot.files.tables.headings import (
     COUNT_HEADINGS,
+    REJECTIONS,
     is_check,
     is_code,
     is_sum,
@@ -143,15 +144,9 @@ def read_marked(table: SourceTable) -> Reading | None:
 def _begins_with_answer(body: Body, j: int) -> bool:
     """Returns whether a column is like `Reject, Approve, Reject`: it has no marks for "Reject"."""
     told, heading = body.table.told, body.headings[j]
-    if told.heading or told.shape or body.candidates or kind_of(heading) != "text":
+    if told.heading or told.shape or body.candidates:
         return False
-    table = body.table
-    if table.rows.count(table.rows[body.head]) > 1:
-        return False  # each page repeats the headings
-    # Among other marks, such as "x" or "yes", the name is a mark too.
-    others = {key(cell) for cell in table.columns[j] if cell and kind_of(cell) != "text"}
-    is_repeated = table.columns[j].count(heading) > 1
-    return is_repeated and others in ({"approve"}, {"approved"})
+    return key(heading) in REJECTIONS and body.table.columns[j].count(heading) > 1
 
 
 def _end_of_votes(table: SourceTable) -> int:

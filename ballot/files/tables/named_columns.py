@@ -10,7 +10,15 @@ from itertools import accumulate, combinations, groupby, takewhile
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.tables.comments import HEADING_WORDS
 from ballot.files.tables.form_questions import IMPORT_IDS
-from ballot.files.tables.headings import ID_HEADINGS, NOBODY, is_sum, meaning_of, numbered, words_of
+from ballot.files.tables.headings import (
+    ID_HEADINGS,
+    NOBODY,
+    REJECTIONS,
+    is_sum,
+    meaning_of,
+    numbered,
+    words_of,
+)
 from ballot.files.tables.marked_columns import VOTES, check_width, chosen_question, numbers_mean
 from ballot.files.tables.questions import Answer, Doubt, UnreadableTable, answer
 from ballot.files.tables.rank_columns import (
@@ -339,8 +347,10 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
 
 def _has_id_heading(body: Body, words: Sequence[str]) -> bool:
     """Returns whether a line such as `Name,Approve` has headings, although it has an answer too."""
-    marks = {key(word) for word in words if kind_of(word) == "mark"} - {"approve", "approved"}
-    if marks and all(kind_of(heading) == "text" for heading in body.headings):
+    headings = {*map(key, body.headings)}
+    are_names = all(kind_of(one) == "text" and key(one) not in REJECTIONS for one in body.headings)
+    kinds = {kind_of(word) for word in words if key(word) not in headings}
+    if are_names and "mark" in kinds and "text" not in kinds:
         return False  # `Name,Ann` above "yes" and "Ann" is for `read_marked`
     first = key(body.headings[0])
     return first in ID_HEADINGS and not any(first in map(key, row) for row in body.rows)

@@ -139,6 +139,10 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Ann/yes/no/Ann/yes", "plurality", "Ann", 3),
         ("Name,Fee/Al,Approve/Bo,Approve/Cy,/Name,Fee/Di,Approve/Ed,", "plurality", "Fee", 5),
         ("Name,Ann/Al,Approve/Bo,Ann/Cy,Approve/Di,yes", "plurality", "Ann", 4),
+        ("Name,Ann/Al,Approve/Bo,Ann/Cy,Approve/Di,no", "plurality", "Ann", 4),
+        ("Name,Ann/Al,Approve/Bo,Approve/Cy,/Winner,Ann", "approval", "Ann", 3),
+        ("Board/Name,Ann/Al,Ann/Bo,Ben/Cy,Ann/Di,Si", "plurality", "Ann", 4),
+        ("Reject/Approve/Reject/Approve/Approve", "plurality", "Approve", 5),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
