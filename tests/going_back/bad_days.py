@@ -147,6 +147,10 @@ class Operator:
             if not advised:
                 if self._comes_up(briefly=False):
                     return
+                # The tree has crashed only after a failed rollback, whose note names the way on.
+                if has_served and words == ("rollback",) and (further := self._further_back(text)):
+                    words = further
+                    continue
                 is_open = has_served or "still starting" in last_line
                 words = self._without_advice(words, update, is_open=is_open)
                 continue
@@ -173,6 +177,11 @@ class Operator:
         if (seconds := self.site.now() - begun) > COMMAND_SECONDS_MAX and not may_hang:
             raise WayBackLost(f"the command has taken {seconds:.0f} s")
         return text
+
+    def _further_back(self, text: str) -> Words:
+        notes = (line for line in text.splitlines() if "previous release is broken too" in line)
+        commands = commands_in("".join(notes))
+        return next((one for one in commands if one not in self._were_broken), ())
 
     def _without_advice(self, last: Words, update: Words, *, is_open: bool) -> Words:
         """An update must name a command, unless its outcome `is_open`, or a crash comes later."""

@@ -96,6 +96,10 @@ def test_many_bad_days_have_a_way_out():
         assert seen[f"bad days: {command}"]
 
 
+def test_a_rollback_that_fails_between_two_crashes_names_the_release_before():
+    assert play([9101259], bad_days)["bad days: deploy --no-migrate"]
+
+
 def sleep_through_run(update, path, seconds):
     return update.until(lambda: not update.supervisors.process_at(path), seconds)
 
