@@ -29,19 +29,26 @@ COUNT_HEADINGS = {
 ID_HEADINGS = {"id", "name", "voter"}
 """Unlike "Ward", these are nobody's name."""
 
-REJECTIONS = {"disapprove", "disapproved", "reject", "rejected"}
-"""The opposites of the mark "approve". They look like names, but are answers."""
-
 NOBODY = {
     "abstain", "abstained", "abstention", "abstentions", "enthaltung", "enthaltungen", "invalid",
     "spoilt", "ungültig",
 }  # fmt: skip
 """Answers that elect nobody, except in a motion."""
 
+_REJECTION = re.compile(
+    r"against|den(?:y|ied)|(?:decline|disapprove|oppose|refuse)d?|reject(?:ed)?"
+    r"|(?:do not|don.t|not) approved?"
+)
+
 _NAME_IN_BRACKETS = re.compile(r"(.*?)\s*\[([^\[\]]+)\]\s*", re.DOTALL)
 """A question with a candidate in brackets, such as "Chair [Ann]"."""
 
 _CODE = re.compile(r"[A-Za-z]+\d*_\d+(?:_\w+)?")
+
+
+def withholds_approval(text: str) -> bool:
+    """Returns whether a cell is an answer beside the mark "approve", and so is nobody's name."""
+    return key(text) in NOBODY or bool(_REJECTION.fullmatch(key(text)))
 
 
 def words_of(text: str) -> set[str]:

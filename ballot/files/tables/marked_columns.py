@@ -15,7 +15,6 @@ from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number, rank_in_h
 from ballot.files.sheets.sheet import ENDS
 from ballot.files.tables.headings import (
     COUNT_HEADINGS,
-    REJECTIONS,
     is_check,
     is_code,
     is_sum,
@@ -24,6 +23,7 @@ from ballot.files.tables.headings import (
     numbered,
     questions_and_names,
     says_withdrawn,
+    withholds_approval,
 )
 from ballot.files.tables.invalid_ballots import has_only, invalid_labels, verdict_columns
 from ballot.files.tables.questions import Answer, Doubt, Numbers, UnreadableTable, answer
@@ -142,11 +142,17 @@ def read_marked(table: SourceTable) -> Reading | None:
 
 
 def _begins_with_answer(body: Body, j: int) -> bool:
-    """Returns whether a column is like `Reject, Approve, Reject`: it has no marks for "Reject"."""
+    """Returns whether a column is like `Reject, Approve, Reject` or `Ann, X, Ben, Ann, Ben`.
+
+    Its supposed heading is then a ballot, and no mark is a vote for it.
+    """
     told, heading = body.table.told, body.headings[j]
     if told.heading or told.shape or body.candidates:
         return False
-    return key(heading) in REJECTIONS and body.table.columns[j].count(heading) > 1
+    cells = body.table.columns[j]
+    kinds = [kind_of(cell) for cell in cells if cell != heading]
+    has_stray_marks = kinds.count("text") > sum(kind in VOTES for kind in kinds)
+    return cells.count(heading) > 1 and (withholds_approval(heading) or has_stray_marks)
 
 
 def _end_of_votes(table: SourceTable) -> int:

@@ -13,10 +13,10 @@ from ballot.files.tables.form_questions import IMPORT_IDS
 from ballot.files.tables.headings import (
     ID_HEADINGS,
     NOBODY,
-    REJECTIONS,
     is_sum,
     meaning_of,
     numbered,
+    withholds_approval,
     words_of,
 )
 from ballot.files.tables.marked_columns import VOTES, check_width, chosen_question, numbers_mean
@@ -348,7 +348,7 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
 def _has_id_heading(body: Body, words: Sequence[str]) -> bool:
     """Returns whether a line such as `Name,Approve` has headings, although it has an answer too."""
     headings = {*map(key, body.headings)}
-    are_names = all(kind_of(one) == "text" and key(one) not in REJECTIONS for one in body.headings)
+    are_names = all(kind_of(one) == "text" and not withholds_approval(one) for one in headings)
     kinds = {kind_of(word) for word in words if key(word) not in headings}
     if are_names and "mark" in kinds and "text" not in kinds:
         return False  # `Name,Ann` above "yes" and "Ann" is for `read_marked`

@@ -143,6 +143,10 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
         ("Name,Ann/Al,Approve/Bo,Approve/Cy,/Winner,Ann", "approval", "Ann", 3),
         ("Board/Name,Ann/Al,Ann/Bo,Ben/Cy,Ann/Di,Si", "plurality", "Ann", 4),
         ("Reject/Approve/Reject/Approve/Approve", "plurality", "Approve", 5),
+        ("Zoe,Ann/Al,Ben/Bo,Ann/Cy,X/Di,Ben/Ed,Ben", "plurality", "Ben", 6),
+        ("Board/Zoe,Ann/Al,Ben/Bo,Ann/Cy,X/Di,Ben/Ed,Ben", "plurality", "Ben", 6),
+        ("Fee/Zoe,Abstain/Al,Approve/Bo,Abstain/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
+        ("Fee/Zoe,Oppose/Al,Approve/Bo,Oppose/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
     ],
 )
 def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
