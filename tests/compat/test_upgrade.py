@@ -19,8 +19,7 @@ from tests.support.earlier import ROOT, code_of
 from tests.support.ports import ports_in_a_row
 
 LAST_WITHOUT_UPGRADE = "b2cae459"  # 0.8.0
-WITH_UPGRADE = releases()[releases().index(LAST_WITHOUT_UPGRADE) + 1 :] or ["HEAD"]
-"""Until there is such a release, the last commit keeps the test in working order."""
+WITH_UPGRADE = releases()[releases().index(LAST_WITHOUT_UPGRADE) + 1 :]
 
 
 @pytest.fixture

@@ -19,7 +19,6 @@ EXCEPTIONS = {
     "otp exec": "`--json` has no effect: the output and the exit code are those of the command",
     "otp on-demand": "`--json` has no effect: the relay only writes to its log",
     "otp schema": "the schema is compared field by field, in otp-trees.txt",
-    "otp upgrade": NEW,
     "ballot demo": "it needs a second cluster of eight nodes",
     "ballot nodes remove": "it needs a node that stays down, but `ballot cluster` restarts them",
 }
