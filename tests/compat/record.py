@@ -1,5 +1,6 @@
 """`make record-release`: records what the current commit offers and stores."""
 
+import signal
 import subprocess
 import sys
 import tempfile
@@ -29,6 +30,8 @@ def make_archive(package: str, archive: Path) -> None:
 
 
 def main() -> None:
+    # The makers stop their programs with SIGINT, which a script's background job would ignore.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     if changes := git("HEAD", "status", "--porcelain").decode():
         raise SystemExit(f"{changes}A release is a commit: commit or remove these changes first.")
     commit = git("HEAD", "rev-parse", "--short=8", "HEAD").decode().strip()
