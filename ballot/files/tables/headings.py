@@ -26,7 +26,7 @@ COUNT_HEADINGS = {
 }
 """Headings that always mean a number of ballots. `writers.ballots_csv` writes "Votes"."""
 
-ID_HEADINGS = {"id", "name", "voter"}
+ID_HEADINGS = {"id", "name", "full name", "voter", "member", "owner", "delegate"}
 """Unlike "Ward", these are nobody's name."""
 
 NOBODY = {
