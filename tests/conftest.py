@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import signal
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,6 +19,7 @@ import pytest
 from otp.client.run_dir import RUNS_DIR
 from otp.core.protocol import short_path
 from otp.core.system.disks import is_on_disk
+from tests.support.background import restore_ignored_signals
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
 from tests.support.mistakes import MistakesFile
@@ -39,11 +39,7 @@ collect_ignore = ["compat"]
 
 
 def pytest_configure() -> None:
-    """What runs in a shell's background has these ignored, and so has all that it starts."""
-    for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
-        if signal.getsignal(number) == signal.SIG_IGN:
-            is_interrupt = number == signal.SIGINT
-            signal.signal(number, signal.default_int_handler if is_interrupt else signal.SIG_DFL)
+    restore_ignored_signals()
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist gives each worker its folder

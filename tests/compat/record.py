@@ -1,6 +1,5 @@
 """`make record-release`: records what the current commit offers and stores."""
 
-import signal
 import subprocess
 import sys
 import tempfile
@@ -10,6 +9,7 @@ import otp
 from tests.compat.releases import ARCHIVES, FOLDER, LIST, releases
 from tests.compat.surface.record import record as record_surface
 from tests.previous import may_fail, moved
+from tests.support.background import restore_ignored_signals
 from tests.support.earlier import ROOT, git
 
 SUFFIXES = {"elections": "", "stores": "-stores"}
@@ -30,8 +30,7 @@ def make_archive(package: str, archive: Path) -> None:
 
 
 def main() -> None:
-    # The makers stop their programs with SIGINT, which a script's background job would ignore.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+    restore_ignored_signals()  # the makers stop their programs with SIGINT
     if changes := git("HEAD", "status", "--porcelain").decode():
         raise SystemExit(f"{changes}A release is a commit: commit or remove these changes first.")
     commit = git("HEAD", "rev-parse", "--short=8", "HEAD").decode().strip()
