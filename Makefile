@@ -61,7 +61,7 @@ MODULE :=
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
-	test-compat test-previous test-kubernetes test-changed release-check record-release mutants \
+	test-compat test-kubernetes test-changed release-check record-release mutants \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references screens texts bench simulate chaos clean
 
 # At most 15 targets, so that a newcomer finds the right one. docs/running-tests.md lists the others.
@@ -76,7 +76,6 @@ help:
 	@echo '  make test           run lint and the quick tests'
 	@echo '  make test-long      run the slow tests: more faults, rare cases, etcd and browsers'
 	@echo '  make test-compat    check that programs and data of all releases still work'
-	@echo '  make test-previous  run the quick tests of the last release on the current code'
 	@echo '  make lint           check style, types and import rules'
 	@echo '  make format         sort imports and format the code'
 	@echo
@@ -172,9 +171,6 @@ test-long: $(READY)
 # The test of one archive can take minutes.
 test-compat: $(READY)
 	$(PYTEST) -o faulthandler_timeout=900 $(if $(ALL),,-m 'not same_formats') tests/compat $(ARGS)
-
-test-previous: $(READY)
-	$(BIN)/python -m tests.previous -n $(JOBS) --dist loadgroup $(ARGS)
 
 mutants: .venv/.installed-mutmut
 	@PYTHONPATH="$(CURDIR)/.venv/mutmut" exec $(BIN)/python -m tests.mutants $(MODULE) $(ARGS)

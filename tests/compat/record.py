@@ -8,7 +8,6 @@ from pathlib import Path
 import otp
 from tests.compat.releases import ARCHIVES, FOLDER, LIST, releases
 from tests.compat.surface.record import record as record_surface
-from tests.previous import may_fail, moved
 from tests.support.background import restore_ignored_signals
 from tests.support.earlier import ROOT, git
 
@@ -49,8 +48,6 @@ def main() -> None:
         for archive in archives.values():
             archive.unlink(missing_ok=True)
         raise
-    may_fail.clear()
-    may_fail.clear(moved.LIST)
     print(f"Recorded {releases()[-1]}. Read `git diff`, and commit it with the new archives.")
 
 

@@ -1,7 +1,8 @@
 """The Python examples in the README and the docs of each release run with today's code.
 
 They come from the history of git, so no later edit changes them. As in `tests/docs/test_docs.py`,
-`<!-- not run: reason -->` leaves a block out, and warnings are errors.
+`<!-- not run: reason -->` leaves a block out, and warnings are errors. An upgrade step in the
+changelog ends an example with `<!-- breaks COMMIT:PAGE:LINE -->`.
 """
 
 import ast
@@ -13,6 +14,7 @@ import pytest
 
 from tests.compat.releases import releases
 from tests.compat.sandbox import sandbox
+from tests.compat.upgrade_steps import broken_examples
 from tests.docs.pages import Block, blocks, run
 from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.support.earlier import git
@@ -29,7 +31,7 @@ def examples_of(commit: str) -> Iterator[Block]:
 
 def examples() -> Iterator[object]:
     """Of examples that differ only in comments and layout, yields the oldest."""
-    seen = set()
+    seen, broken = set(), broken_examples()
     for commit in releases():
         try:
             found = [*examples_of(commit)]
@@ -40,7 +42,8 @@ def examples() -> Iterator[object]:
         for example in found:
             if (syntax := ast.dump(ast.parse(example.code))) not in seen:
                 seen.add(syntax)
-                yield pytest.param(example, id=f"{commit}:{example}")
+                if (name := f"{commit}:{example}") not in broken:
+                    yield pytest.param(example, id=name)
 
 
 @pytest.mark.parametrize("example", [*examples()])

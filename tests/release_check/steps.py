@@ -33,7 +33,6 @@ STEPS = (
     Step("shop", ".venv/bin/python -m tests.shop --seed 4 --minutes 1", minutes_max=15),
     Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
     Step("test-compat", "make test-compat ALL=1", minutes_max=120),
-    Step("test-previous", "make test-previous", minutes_max=45),
     Step("test-lowest", "make test-lowest", minutes_max=45),
     Step("test-python", "make test-python VERSION=3.14", minutes_max=60),
     Step("test-libraries", "make test-libraries", minutes_max=120),

@@ -6,7 +6,14 @@ import re
 from pathlib import Path
 
 CHANGELOG = (Path(__file__).resolve().parents[2] / "CHANGELOG.md").read_text("utf-8")
-HEADINGS = ["Check whether you are affected", "Security", "Added", "Changed", "Fixed"]
+HEADINGS = [
+    "Upgrade steps",
+    "Check whether you are affected",
+    "Security",
+    "Added",
+    "Changed",
+    "Fixed",
+]
 
 
 def test_each_version_has_only_the_usual_headings():

@@ -1,9 +1,11 @@
 """Decides which differences between two surfaces break a program. Additions are fine."""
 
 import math
+from collections.abc import Iterator
 from typing import Any
 
-from tests.compat.surface.files import SEPARATOR, Surface
+from tests.compat.surface.files import SEPARATOR, Name, Surface
+from tests.compat.upgrade_steps import changed_names, is_listed
 
 RESTRICTIONS = ("required", "choices", "type", "$ref", "enum", "const", "minimum", "maximum")
 """Facts that may disappear, since more is accepted without them."""
@@ -11,18 +13,28 @@ RESTRICTIONS = ("required", "choices", "type", "$ref", "enum", "const", "minimum
 
 def breaks(recorded: Surface, today: Surface) -> list[str]:
     """Returns a sentence for each break."""
-    found = []
+    return sorted(text for _, text in _breaks(recorded, today))
+
+
+def unlisted_breaks(subject: str, recorded: Surface, today: Surface) -> list[str]:
+    """Returns a sentence for each break that has no upgrade step in the changelog."""
+    program = subject.partition("-")[0]  # the names of outputs do not begin with it
+    listed = changed_names()
+    found = _breaks(recorded, today)
+    return sorted(text for name, text in found if not is_listed((program, *name), listed))
+
+
+def _breaks(recorded: Surface, today: Surface) -> Iterator[tuple[Name, str]]:
     gone = recorded.keys() - today.keys()
-    found += [f"{SEPARATOR.join(name)} is gone" for name in gone if name[:-1] not in gone]
+    yield from ((name, f"{SEPARATOR.join(name)} is gone") for name in gone if name[:-1] not in gone)
     for name, facts in today.items():
         shown, before = SEPARATOR.join(name), recorded.get(name, {})
         # A new function or command may require what it likes.
         if facts.get("required") and not before.get("required") and name[:-1] in recorded:
-            found.append(f"{shown} is required now")
+            yield name, f"{shown} is required now"
         for fact, old in before.items():
             if not _is_kept(fact, old, facts.get(fact)):
-                found.append(f"{shown}: {fact} was {old}, and is {facts.get(fact, 'gone')}")
-    return sorted(found)
+                yield name, f"{shown}: {fact} was {old}, and is {facts.get(fact, 'gone')}"
 
 
 def _is_kept(fact: str, old: Any, new: Any) -> bool:

@@ -16,7 +16,7 @@ from tests.ballot.report import results
 from tests.ballot.web.sites import StillReader, known, running
 from tests.compat.surface import files
 from tests.compat.surface.ballot_statuses import ELECTION, Site
-from tests.compat.surface.compare import breaks
+from tests.compat.surface.compare import breaks, unlisted_breaks
 from tests.compat.surface.record import record
 from tests.compat.surface.schemas import schema_surface
 from tests.compat.surface.shapes import shape
@@ -24,7 +24,7 @@ from tests.compat.surface.subjects import SUBJECTS, collect
 
 
 def broken(subject):
-    return breaks(files.read(subject), collect(subject))
+    return unlisted_breaks(subject, files.read(subject), collect(subject))
 
 
 @pytest.fixture

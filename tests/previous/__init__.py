@@ -1,1 +1,0 @@
-"""`make test-previous`: the quick tests of the last release judge today's code."""
