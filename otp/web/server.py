@@ -44,7 +44,9 @@ def start(control: socket.socket, payload: bytes) -> Callable[[], None]:
         # The import takes a second, and the tree does not start before this process has.
         from otp.web.site import run
 
-        print(f"dashboard: {config.url}", file=sys.stderr)
+        # Without the token: this line reaches log files and log services.
+        text = f"dashboard: listening on {parts.netloc}; get its link with `otp top --web`"
+        print(text, file=sys.stderr)
         run(config, listener, control)
 
     return serve

@@ -86,6 +86,17 @@ def node() -> Iterator[otp.StartedNode]:
         yield node
 
 
+@pytest.mark.long
+def test_the_token_is_in_no_output(otp_start: Start, capfd: pytest.CaptureFixture[str]) -> None:
+    node = start(otp_start)
+    visitor = Visitor(node)
+    assert visitor.ask("/")[0] == 200
+    node.close()
+    output = "".join(capfd.readouterr())
+    assert visitor.host in output and "otp top --web" in output
+    assert visitor.query.removeprefix("token=") not in output
+
+
 def test_only_its_own_pages_with_the_token_reach_the_node(node: otp.StartedNode) -> None:
     visitor = Visitor(node)
     assert visitor.ask("/")[0] == 200
