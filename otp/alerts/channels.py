@@ -21,6 +21,7 @@ from typing import Final, NoReturn
 
 from otp.core.imports.importer import without_python_path
 from otp.core.network.client_tls import http_connection, https_connection
+from otp.core.system import executables
 from otp.core.system.linux import children, create_memory_file, kill_all_below, reaped
 from otp.core.text import is_web_url, one_line, without_urls
 from otp.core.tree import AlertConfig
@@ -142,8 +143,9 @@ class Command:
                     env={**without_python_path(os.environ), **variables},
                 )
         except (OSError, ValueError) as error:  # such as text that the locale cannot encode
-            cause = getattr(error, "strerror", error)
-            return f"cannot run {without_urls(self._words[0])}: {cause}"
+            name = self._words[0]
+            _, cause = executables.why_failed(error, name, os.environ.get("PATH", os.defpath))
+            return without_urls(f"cannot run {name}: {cause}")
         assert process.stderr is not None
         errors = self._errors_of(process, self._pipes.enter_context(process.stderr).fileno())
         if process.returncode is None:

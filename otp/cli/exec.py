@@ -76,9 +76,8 @@ def _exec(arguments: argparse.Namespace) -> int:
     except ValueError as error:
         return complain(EXIT_NOT_EXECUTED, f"otp exec: cannot run {words[0]!r}: {error}")
     except OSError as error:
-        code = error.errno or errno.ENOENT
-        why = executables.problem_with(words[0], variables.get("PATH", os.defpath), error=code)
-        text = f"otp exec: cannot run {words[0]!r}: {why or os.strerror(code)}"
+        code, why = executables.why_failed(error, words[0], variables.get("PATH", os.defpath))
+        text = f"otp exec: cannot run {words[0]!r}: {why}"
         return complain(EXIT_NOT_EXECUTED if code == errno.ENOENT else EXIT_NOT_EXECUTABLE, text)
 
 

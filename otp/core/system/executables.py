@@ -26,6 +26,30 @@ def find(name: str, search: str, folder: str = "") -> str:
     return next((file for file in files if os.access(file, os.X_OK)), files[0] if files else "")
 
 
+def why_failed(error: Exception, name: str, search: str) -> tuple[int, str]:
+    """Returns the error number and the cause, after this process could not execute a program.
+
+    A search reports "Permission denied" if any folder of `search` is closed, even if no folder has
+    the program.
+    """
+    number = getattr(error, "errno", None) or 0
+    if problem := problem_with(name, search, error=number):
+        return number, problem
+    if number not in (errno.EACCES, errno.ENOTDIR) or os.sep in name or find(name, search):
+        return number, getattr(error, "strerror", None) or str(error)
+    closed = next(filter(_is_closed, search.split(os.pathsep)), "")
+    hint = f"; PATH also has {closed}, which this user cannot search" if closed else ""
+    return errno.ENOENT, os.strerror(errno.ENOENT) + hint
+
+
+def _is_closed(folder: str) -> bool:
+    try:
+        os.stat(os.path.join(folder, os.curdir))
+    except OSError as error:
+        return error.errno == errno.EACCES
+    return False
+
+
 def problem_with(name: str, search: str, folder: str = "", *, error: int = 0) -> str:
     """Returns why a program cannot run. Empty if nobody can tell, or if there is no such program.
 

@@ -16,6 +16,7 @@ from otp.core.imports.importer import without_python_path
 from otp.core.loop.reactor import Reactor, Timer
 from otp.core.messages import AUTO_SHUTDOWN
 from otp.core.reports import BACKOFF, EssentialEnded, GaveUp, Report, RestartDelayed
+from otp.core.system import executables
 from otp.core.system.linux import spawn
 
 WAITING_MAX = 20
@@ -88,7 +89,9 @@ class Alarm:
         try:
             self._pid = spawn(self._command, environment, [stdin], own_group=True)
         except OSError as error:
-            self._report_problem(f"cannot run {self._command[0]} (on_give_up): {error.strerror}")
+            name = self._command[0]
+            _, cause = executables.why_failed(error, name, environment.get("PATH", os.defpath))
+            self._report_problem(f"cannot run {name} (on_give_up): {cause}")
             return
         self._limit = self._reactor.after(SECONDS_MAX, self._kill)
 

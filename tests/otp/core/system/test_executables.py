@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import errno
+import os
 from pathlib import Path
 
 import pytest
 
-from otp.core.system.executables import find, problem_with
+from otp.core.system.executables import find, problem_with, why_failed
 
 
 @pytest.mark.parametrize(
@@ -50,3 +51,18 @@ def test_arguments_are_items_of_their_own() -> None:
 def test_a_program_that_may_run_is_preferred(tmp_path: Path) -> None:
     (tmp_path / "sh").touch()
     assert find("sh", f"{tmp_path}:/bin") == "/bin/sh"
+
+
+def test_a_closed_folder_on_the_path_does_not_hide_that_a_program_is_missing(tmp_path):
+    closed = tmp_path / "closed"
+    (closed / "bin").mkdir(parents=True)
+    closed.chmod(0)
+    denied = PermissionError(errno.EACCES, "Permission denied")
+    number, cause = why_failed(denied, "no-such-program", f"{closed}/bin:{tmp_path}")
+    # With a full path, the file may well be there.
+    by_path = why_failed(denied, f"{closed}/bin/program", str(tmp_path))
+    closed.chmod(0o700)
+
+    assert (number, cause.partition(";")[0]) == (errno.ENOENT, os.strerror(errno.ENOENT))
+    assert (f"{closed}/bin" in cause) == (os.getuid() != 0)  # no folder is closed to root
+    assert by_path == (errno.EACCES, "Permission denied")
