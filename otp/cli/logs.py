@@ -427,6 +427,5 @@ examples:
   otp logs -n 0 -f --json | jq -r .line
   otp logs --dir /var/log/shop    the log files of a node that has exited
 
-The log files in the run directory survive a crash of the node, but are deleted when you stop it. To
-keep them, set `production: true`, or `logs: {dir: ...}` under `node:`.""",
+The log files of `otp run` outlast the node, so this command also works after `otp stop`.""",
 )

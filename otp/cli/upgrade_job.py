@@ -81,10 +81,13 @@ def prepare(run_dir: str) -> Prepared:
         return Prepared(refusal=refusal, remedy="see `otp diff`, and use `otp reload` first")
 
     run_options = RunOptions.of(declared.fixed)
+    notes: list[str] = []
     config = start.make_config(
         run_options.applied_to(tree),
         log=launch.log,
         saves_code=True,
+        keeps_logs=True,
+        warn=notes.append,
         name=mark.name,
         logs=options.logs or LogOptions(),
         file=mark.file,
@@ -99,7 +102,6 @@ def prepare(run_dir: str) -> Prepared:
     except OSError as error:
         return Prepared(refusal=str(error), remedy="correct `logs.dir` under `node:`")
 
-    notes = []
     if node_name(tree) not in (None, mark.name):
         notes.append(f"the node keeps the name {mark.name} until it restarts")
     version = Version.here(config, importer.with_python_path() | {NODE_DIR: run_dir})

@@ -16,6 +16,7 @@ from otp.core.loop.containment import contained, critical
 from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
 from otp.core.node_files import run_marker
+from otp.core.node_files.log_names import copy_logs
 from otp.core.protocol.frames import Failure, NodeConfig
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.requests import (
@@ -358,7 +359,23 @@ class Upgrader:
 
         self._attach()
         self._reactor.after(arrived.timeout, self._time_is_up)
+        self._carry_logs_over()
         _update_marker(self._config)
+
+    def _carry_logs_over(self) -> None:
+        """Keeps the lines in the run directory, which a stop deletes, if the logs now go elsewhere.
+
+        No logger runs at this moment. The files are copied, since the way back continues them.
+        """
+        old = os.path.join(self._config.run_dir, run_marker.LOGS)
+        new = self._config.logs.folder if self._config.logs else ""
+        mark = run_marker.read(self._config.run_dir)
+        if mark is None or mark.log_dir != old or new in ("", old):
+            return
+        try:
+            copy_logs(old, new)
+        except OSError as error:
+            self._node.report_problem(f"cannot copy the earlier logs from {old} to {new}: {error}")
 
     def tree_started(self) -> None:
         """Starts the children without `autostart` that were running, and then the trial."""

@@ -64,6 +64,17 @@ def test_a_node_of_a_release_is_upgraded_under_load(shop, commit, is_in_place):
     visitors.check_log(shop.must("logs", "web", "--json", "-n", "1000000"))
 
 
+def test_the_logs_of_a_node_of_0_9_0_outlast_its_stop_after_an_upgrade(shop):
+    install(shop, code_of(WITH_UPGRADE[0], shop.base))
+    shop.run("{id: web, command: [sh, -c, 'echo early; exec sleep 600'], ready: {log: early}}")
+    shop.python = sys.executable
+
+    shop.must("upgrade")
+    shop.must("stop")
+
+    assert "early" in shop.must("logs", "web")
+
+
 def test_a_node_of_0_8_0_needs_one_last_restart(shop):
     install(shop, code_of(LAST_WITHOUT_UPGRADE, shop.base))
     shop.run(DB, WORKER)

@@ -27,15 +27,15 @@ def caplog(caplog):
 def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder of this test's nodes alone, short enough for sockets.
 
-    At its end, it contains only directories of nodes that exited by themselves, and the releases
-    that a node remembers.
+    At its end, it contains only directories of nodes that exited by themselves, the logs of
+    `otp run`, and the releases that a node remembers.
     """
     with tempfile.TemporaryDirectory(prefix="otp") as base:
         folder = Path(base, "runs")
         monkeypatch.setenv(RUNS_DIR, str(folder))
         monkeypatch.delenv("SUDO_USER", raising=False)
         yield folder
-        paths = {*folder.glob("*")} - {*folder.glob("releases-*.json")}
+        paths = {*folder.glob("*")} - {*folder.glob("releases-*.json"), folder / "logs"}
         left = [path.name for path in paths if not exit_text(str(path))]
         assert not left, f"left behind: {left}"
 

@@ -1,4 +1,4 @@
-"""The default log folders of trees with `production: true`, in the state folder.
+"""The default log folders of `otp run` and of `production: true`, in the state folder.
 
 A folder is named after the node, its root, its project and its tree file, so the node returns to it
 after a reboot or a deploy. A file beside it names the node that used it last. That keeps a second
@@ -50,7 +50,7 @@ def writes_files(logs: LogOptions) -> bool:
 
 
 def needs_default_folder(logs: LogOptions | None) -> bool:
-    """Whether a production tree with these options keeps its logs in the state folder."""
+    """Whether a node with these options writes log files, and names no folder for them."""
     return logs is not None and writes_files(logs) and not logs.dir
 
 
@@ -103,7 +103,7 @@ def claim(wanted: str, run_dir: str, options: NodeOptions, file: str) -> str:
 
     def failure(cause: str | None) -> StartError:
         advice = "choose another one with `logs.dir` under `node:`"
-        reason = f"cannot create the log folder {wanted}: {cause}; {advice}"
+        reason = f"cannot use the log folder {wanted}: {cause}; {advice}"
         return StartError(who=f"node {options.name}", reason=reason)
 
     is_inside = Path(os.path.realpath(wanted)).is_relative_to(os.path.realpath(owner.project))
@@ -119,6 +119,8 @@ def claim(wanted: str, run_dir: str, options: NodeOptions, file: str) -> str:
         for folder in (wanted, *(f"{wanted}@{n}" for n in range(2, TWINS_MAX + 1))):
             if not _take(folder, owner):
                 continue
+            if not os.access(folder, os.W_OK):  # an earlier start has created it
+                raise failure("it is not writable")
             if folder != wanted and (mark := run_marker.read(run_dir)):
                 run_marker.write(run_dir, msgspec.structs.replace(mark, log_dir=folder))
             return folder

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from otp.core.system import safe_paths
+from otp.core.system.files import replacing
 from otp.core.tree import LOG_FILES_MAX
 
 SUFFIX = ".log"
@@ -139,6 +140,19 @@ def _is_of_node(file: str) -> bool:
         return False
     path = path_in(line)
     return os.path.basename(file) in (file_name(path), link_name(path))
+
+
+def copy_logs(source: str, target: str) -> None:
+    """Copies the files of a node's own log folder, unless `target` has the name. Raises OSError."""
+    with safe_paths.folder(target) as folder:
+        for name in {*os.listdir(source)} - {*safe_paths.names_in(folder)}:
+            with open(os.path.join(source, name), "rb", opener=safe_paths.open_regular) as old:
+                mode = os.fstat(old.fileno()).st_mode & 0o777
+                with replacing(
+                    name, mode=mode, exclusive=True, dir_fd=folder, durable=False
+                ) as new:
+                    while chunk := old.read(LINE_BYTES_MAX):
+                        new.write(chunk)
 
 
 def remove_log(folder: str, name: str) -> None:

@@ -1,10 +1,9 @@
-"""The default log folder of `production: true`, and `otp logs` after a stop."""
+"""The default log folder of `otp run` and `production: true`, and `otp logs` after a stop."""
 
 import errno
 import fcntl
 import json
 import os
-import shutil
 from pathlib import Path
 
 import pytest
@@ -25,8 +24,6 @@ def state(home, tmp_path, monkeypatch):
     """`home` is the state folder too. No services are installed."""
     monkeypatch.setattr(systemd_unit, "SYSTEM_FOLDER", tmp_path / "system")
     monkeypatch.setattr(systemd_unit, "user_folder", lambda: tmp_path / "units")
-    yield
-    shutil.rmtree(home / "logs", ignore_errors=True)
 
 
 @pytest.fixture
@@ -65,9 +62,9 @@ def switch(link, target):
     link.symlink_to(target)
 
 
-@pytest.mark.long
-def test_logs_outlast_a_stop_and_still_reach_stdout(tmp_path, logs_in, otp_main):
-    shop = tree_in(tmp_path / "shop").parent
+@pytest.mark.parametrize("production", ["false", pytest.param("true", marks=pytest.mark.long)])
+def test_logs_outlast_a_stop_and_still_reach_stdout(tmp_path, logs_in, otp_main, production):
+    shop = tree_in(tmp_path / "shop", production=production).parent
     assert run_otp("run", "-d", "--log", "out", cwd=shop).returncode == 0
     try:
         diff = run_otp("diff", cwd=shop)
@@ -204,6 +201,43 @@ def test_an_unusable_state_folder_names_the_field(tmp_path):
     file = tree_in(tmp_path)
     with pytest.raises(otp.StartError, match=r"logs\.dir"):
         configure(file, environ={"XDG_STATE_HOME": str(file)})
+
+
+def test_without_a_usable_state_folder_otp_run_starts_and_says_so(
+    tmp_path, home, logs_in, otp_main
+):
+    shop = tree_in(tmp_path / "shop", production="false").parent
+    home.mkdir(mode=0o700, exist_ok=True)
+    (home / "logs").touch()
+
+    started = run_otp("run", "-d", cwd=shop)
+    try:
+        eventually(lambda: "| hi\n" in logs_in(shop).stdout, within=SECONDS_MAX)
+    finally:
+        otp_main("stop", "--name", "shop")
+
+    assert started.returncode == 0
+    assert "a stop will delete the logs" in started.stderr
+    assert "`logs.dir`" in started.stderr
+
+
+def test_a_folder_that_has_become_read_only_is_not_used(tmp_path, monkeypatch):
+    file = tree_in(tmp_path, "{logs: {}}", production="false")
+    folder = ran(file, keeps_logs=True)
+    monkeypatch.setattr(os, "access", lambda path, _: path != str(folder))  # root may always write
+    warnings = []
+
+    config = configure(file, keeps_logs=True, warn=warnings.append)
+    mark = run_marker.read(config.run_dir)
+    run_marker.remove(config.run_dir)
+
+    assert config.logs.folder == mark.log_dir == os.path.join(config.run_dir, "logs")
+    assert "not writable" in warnings[0]
+
+
+def test_a_node_of_a_program_leaves_no_logs(tmp_path, home):
+    ran(tree_in(tmp_path, "{logs: {}}", production="false"))
+    assert not (home / "logs").exists()
 
 
 def test_the_folder_is_never_in_a_release(tmp_path):

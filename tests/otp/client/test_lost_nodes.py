@@ -59,5 +59,5 @@ def test_a_node_that_exits_slowly_is_not_lost(tmp_path):
     with running(tmp_path, PYTHONPATH=str(tmp_path)) as (home, node):
         node.terminate()
         with open(tmp_path / "gate", "w"):
-            assert os.listdir(home) == []
+            assert os.listdir(home) == ["logs"]
             require_none_lost([home], "shop")

@@ -85,6 +85,19 @@ def test_status_reload_and_diff_name_the_command_only_if_it_would_work(shop):
 
 
 @pytest.mark.long
+def test_logs_that_leave_the_run_directory_keep_their_earlier_lines(shop, home):
+    home.mkdir(mode=0o700)
+    (home / "logs").touch()  # so they begin in the run directory, as those of 0.9.0 do
+    shop.run("{id: web, command: [sh, -c, 'echo early; exec sleep 600'], ready: {log: early}}")
+    (home / "logs").unlink()
+
+    shop.must("upgrade")
+    shop.must("stop")
+
+    assert "early" in shop.must("logs", "web")
+
+
+@pytest.mark.long
 def test_logs_follow_a_new_folder(shop):
     counter = "{id: count, command: [sh, -c, 'while sleep 0.1; do cat word; done']}"
     shop.write("word", "before\n")
