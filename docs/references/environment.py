@@ -66,7 +66,7 @@ OTP: Final[Tables] = {
         "OTP_NODE": "The name of the [node that a command talks to](commands.md#which-node) "
         "without `--name` or `--run-dir`.",
         "OTP_RUNS_DIR": "The folder for the run directories of nodes, and for their saved state, "
-        "such as which children are kept stopped, and the logs of `production: true`. So choose "
+        "such as which children are kept stopped, and the logs of `otp run`. So choose "
         "one on a disk. By default, run directories are in `/tmp/otp-UID`. Use the same value for "
         "the node and for the commands.",
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
