@@ -120,7 +120,7 @@ class Ledger:
             return Projected(position, self.election.present.get(request.voter.hex(), b""))
         name, projections = request.name, self.projections
         if not name:
-            return Projected(position, projections.plugins)
+            return Projected(position, list(projections.plugins))
         if name not in projections.names:
             known = ", ".join(projections.names)
             text = f"there is no projection {name[:80]!r}; installed: {known}"
@@ -128,8 +128,9 @@ class Ledger:
         if self.election.status in BEFORE_RESULT and not projections.is_public(name):
             text = f"the projection {name} only becomes public after the election has closed"
             return Refused("bad_state", text)
-        value = projections.value(name)
-        if request.bytes_max and len(msgspec.msgpack.encode(value)) > request.bytes_max:
+        # Encoded here, since a tuple under `Any` could not travel to another node.
+        value = msgspec.Raw(msgspec.msgpack.encode(projections.value(name)))
+        if request.bytes_max and len(value) > request.bytes_max:
             text = f"the value of {name} is larger than {request.bytes_max:,} bytes"
             return Refused("too_large", text)
         return Projected(position, value, projections.stopped.get(name, ""))

@@ -1,8 +1,9 @@
 """Finds out whether msgpack would change a value.
 
 msgpack has few types, so the receiver decodes a value by its annotation. An object of a subclass
-then becomes one of the declared class, and a `datetime` loses its time zone. This module judges
-requests by their types; `otp.values` handles the values of actors.
+then becomes one of the declared class, and a `datetime` loses its time zone. Under `Any`, a tuple
+becomes a list, and a `Decimal` text. This module judges requests by their types; `otp.values`
+handles the values of actors.
 """
 
 from __future__ import annotations
@@ -32,6 +33,10 @@ _RECORDS = (types.DataclassType, types.NamedTupleType, types.StructType)
 
 _Parts = Callable[[Any], Iterable[Any]]
 """Returns the parts of a value that a check looks at."""
+_Own = Callable[[types.Type, bool], Check | None]
+"""Returns the check of a type itself, without its parts. The flag: its values are keys."""
+_Outer = dict[int, list[Check | None]]
+"""A place for the check of each record that contains a type, since it may contain itself."""
 
 
 def encoded(value: Any) -> bytes | None:
@@ -102,17 +107,68 @@ def loss_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
     Returns None if no value of this type can, so that most messages cost nothing. `is_exact`: the
     values are of this very class.
     """
-    try:
-        info = types.type_info(annotation)
-    except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
+    if (info := _info_of(annotation)) is None:
         return None
-    check = _fields_check(info, {}) if is_exact else _check(info, {})
+    check = (_fields_check if is_exact else _check)(info, _own_loss, {})
     parts = list(_all_in(info))
     if check is None or any(isinstance(part, _TIMES) for part in parts):
         return check
     # Few classes have any subclass. Asking them is faster than looking at each part of a value.
     classes = [_class_of(part) for part in parts if isinstance(part, _RECORDS)]
     return lambda value: any(map(type.__subclasses__, classes)) and check(value)
+
+
+def untyped_check(annotation: Any) -> Check | None:
+    """Returns a function that says whether a part under `Any` would arrive with another type."""
+    info = _info_of(annotation)
+    if info is None or not any(map(_is_untyped, _all_in(info))):
+        return None
+    return _check(info, _own_untyped, {})
+
+
+def _info_of(annotation: Any) -> types.Type | None:
+    try:
+        return types.type_info(annotation)
+    except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
+        return None
+
+
+def _own_loss(info: types.Type, is_key: bool) -> Check | None:
+    if isinstance(info, _TIMES):
+        return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
+    # A subclass of a struct with a tag has another tag, which the receiver refuses.
+    if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
+        cls = _class_of(info)
+        return lambda value: type(value) is not cls and isinstance(value, cls)
+    return None
+
+
+def _own_untyped(info: types.Type, is_key: bool) -> Check | None:
+    if not _is_untyped(info):
+        return None
+    return _changes_as_key if is_key else _changes_untyped
+
+
+def _is_untyped(info: types.Type) -> bool:
+    return isinstance(info, types.AnyType) or getattr(info, "cls", None) is object
+
+
+def _changes_untyped(value: Any) -> bool:
+    cls = type(value)
+    if cls in SCALARS or cls is msgspec.Raw or value is msgspec.UNSET:
+        return False
+    if cls is list:
+        return not SCALARS.issuperset(map(type, value)) and any(map(_changes_untyped, value))
+    if cls is dict:
+        has_plain_keys = SCALARS.issuperset(map(type, value))
+        keys_change = not has_plain_keys and any(map(_changes_as_key, value))
+        return keys_change or _changes_untyped(list(value.values()))
+    return cls is not datetime.datetime or value.tzinfo is not datetime.UTC
+
+
+def _changes_as_key(value: Any) -> bool:
+    """An array is decoded as a tuple where it must be hashable."""
+    return any(map(_changes_as_key, value)) if type(value) is tuple else _changes_untyped(value)
 
 
 def _all_in(info: types.Type) -> Iterator[types.Type]:
@@ -134,36 +190,30 @@ def _class_of(record: Any) -> type:
     return cls
 
 
-def _check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
-    """`outer` has a place for the check of each record that contains this type."""
+def _check(info: types.Type, own: _Own, outer: _Outer, is_key: bool = False) -> Check | None:
+    """Returns the check of a type and of all its parts."""
     match info:
-        case types.DateTimeType() | types.TimeType():
-            return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
         case types.Metadata():
-            return _check(info.type, outer)
+            return _check(info.type, own, outer, is_key)
         case types.UnionType():
-            return _any_of([_check(member, outer) for member in info.types])
+            return _any_of([_check(member, own, outer, is_key) for member in info.types])
         case types.CollectionType():
-            return _each(_check(info.item_type, outer), _SEQUENCES, iter)
+            is_set = isinstance(info, types.SetType | types.FrozenSetType)
+            return _each(_check(info.item_type, own, outer, is_key or is_set), _SEQUENCES, iter)
         case types.TupleType():
-            items = enumerate(_check(item, outer) for item in info.item_types)
+            items = enumerate(_check(item, own, outer, is_key) for item in info.item_types)
             return _any_of([_each(check, (tuple, list), _item(at)) for at, check in items])
         case types.DictType():
-            keys = _each(_check(info.key_type, outer), dict, iter)
-            return _any_of([keys, _each(_check(info.value_type, outer), dict, dict.values)])
+            keys = _each(_check(info.key_type, own, outer, is_key=True), dict, iter)
+            return _any_of([keys, _each(_check(info.value_type, own, outer), dict, dict.values)])
     if (known := outer.get(id(info))) is not None:
         return lambda value: known[0] is not None and known[0](value)
     place: list[Check | None] = [None]
-    checks = [_fields_check(info, {**outer, id(info): place})]
-    # A subclass of a struct with a tag has another tag, which the receiver refuses.
-    if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
-        cls = _class_of(info)
-        checks.append(lambda value: type(value) is not cls and isinstance(value, cls))
-    place[0] = _any_of(checks)
+    place[0] = _any_of([_fields_check(info, own, {**outer, id(info): place}), own(info, is_key)])
     return place[0]
 
 
-def _fields_check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
+def _fields_check(info: types.Type, own: _Own, outer: _Outer) -> Check | None:
     cls: Any
     if isinstance(info, types.TypedDictType):
         cls, read = dict, _entry
@@ -171,7 +221,8 @@ def _fields_check(info: types.Type, outer: dict[int, list[Check | None]]) -> Che
         cls, read = _class_of(info), _attribute
     else:
         return None
-    return _any_of([_each(_check(one.type, outer), cls, read(one.name)) for one in info.fields])
+    checks = {one.name: _check(one.type, own, outer) for one in info.fields}
+    return _any_of([_each(check, cls, read(name)) for name, check in checks.items()])
 
 
 def _item(index: int) -> _Parts:

@@ -56,7 +56,7 @@ def _method_of(call: Envelope) -> str:
     plain = call.body
     try:
         if call.codec == PICKLE:
-            plain = bytes(pickled.plain_part(plain, pickled.KEYS, pickled.WHOLE) or b"")
+            plain = bytes(pickled.plain_part(plain, *pickled.KINDS) or b"")
         return _decode_tag(plain).type
     except (ValueError, RecursionError):
         return ""

@@ -147,7 +147,7 @@ class History(LogHistory):
         if not request.seen <= answer.position <= len(self):
             raise Violation(f"{answer}, but the reader has seen {request.seen}")
         figures = self.figures[self.versions[answer.position]]
-        if answer.value != msgspec.to_builtins(figures):
+        if msgspec.msgpack.decode(answer.value, type=Figures) != figures:
             raise Violation(f"{answer}, but the figures were {figures}")
 
     def check_order(self) -> None:

@@ -21,6 +21,8 @@ from ballot.election.messages import (
 from ballot.election.projections import SUMMARY, Figures, Projection, Summary
 from ballot.election.state import Election
 from ballot.requests import GetProjection, Projected
+from otp.core import codec
+from otp.core.protocol.frames import MSGPACK
 from tests.ballot.actors.memory_writer import CLOSE, MemoryWriter, opened
 from tests.ballot.samples import AT, KEY, accept, cast, command, definition
 
@@ -118,7 +120,11 @@ def writer(monkeypatch: pytest.MonkeyPatch) -> MemoryWriter:
 
 
 def read(writer: MemoryWriter, name: str) -> Any:
-    return writer.commands._ledger.project(GetProjection(KEY, name), len(writer.entries))
+    request = GetProjection(KEY, name)
+    answer = writer.commands._ledger.project(request, len(writer.entries))
+    encoding, body = codec.dump_reply(GetProjection, answer)
+    assert encoding == MSGPACK  # so that it reaches other nodes
+    return codec.load_reply(request, encoding, body)
 
 
 def test_results_are_hidden_while_the_election_is_open(writer: MemoryWriter) -> None:
@@ -126,7 +132,7 @@ def test_results_are_hidden_while_the_election_is_open(writer: MemoryWriter) -> 
     assert read(writer, "voters").reason == "bad_state"
     assert read(writer, SUMMARY).value["casted_ballots"] == 1
     writer.done(CLOSE)
-    assert read(writer, "voters") == Projected(5, ("ann",))
+    assert read(writer, "voters") == Projected(5, ["ann"])
 
 
 def test_what_cannot_be_read_is_an_answer_too(writer: MemoryWriter) -> None:

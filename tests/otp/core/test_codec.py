@@ -149,7 +149,7 @@ def test_a_message_that_msgpack_cannot_encode_is_pickled() -> None:
     """Such as one with an array."""
     encoding, body = dump(Put(1 + 2j))
     assert (encoding, Decoder(Put)(encoding, body)) == (PICKLE, Put(1 + 2j))
-    assert dump(Put((1, 2)))[0] == MSGPACK  # so that it reaches other nodes
+    assert dump(Put([1, 2]))[0] == MSGPACK  # so that it reaches other nodes
 
 
 def test_other_values_are_pickled() -> None:

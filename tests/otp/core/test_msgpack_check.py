@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import decimal
 import enum
 import uuid
 from typing import Any, NamedTuple
@@ -15,7 +16,7 @@ import pytest
 import otp
 from otp.core import codec, msgpack_check
 from otp.core.messages import LARGE_BYTES_MIN
-from otp.core.protocol.frames import CALL, MSGPACK, PICKLE, Envelope
+from otp.core.protocol.frames import CALL, ERROR, MSGPACK, PICKLE, Envelope, Failure
 from otp.values.round_trip import dump_native
 from tests.support.errors import raises
 
@@ -109,6 +110,56 @@ def test_a_reply_arrives_as_it_was_if_the_caller_has_declared_its_type():
 
 def test_most_types_need_no_check():
     assert msgpack_check.loss_check(dict[str, list[int | None]]) is None
+    assert msgpack_check.untyped_check(Charge) is None
+
+
+class Note(otp.Request[dict[str, Any]], frozen=True):
+    value: Any = None
+    rows: list | None = None
+    seen: set | None = None
+    other: object = None
+
+
+PRICE = decimal.Decimal("1.50")
+CHANGING = [PRICE, (1, 2), {1}, BERLIN, uuid.UUID(int=1), Colour.RED, Order(1), bytearray(1)]
+
+
+@pytest.mark.parametrize("value", CHANGING, ids=lambda value: type(value).__name__)
+def test_a_value_under_any_keeps_its_type_or_is_refused(value):
+    for request in (Note(value), Note({"a": [value]}), Note(rows=[value]), Note(other=value)):
+        assert repr(codec.Decoder(Note)(*codec.dump(request))) == repr(request)
+        encoding, body = codec.dump(request)
+        assert codec.without_pickle(Envelope(CALL, "", "", codec=encoding, body=body)) is None
+        with raises(otp.Undecodable, "annotate its field", processed=False):
+            codec.dump(request, "a", "till@b")
+    reply = codec.load_reply(Note(), *codec.dump_reply(Note, {"a": value}))
+    assert repr(reply) == repr({"a": value})
+
+
+def test_what_keeps_its_type_under_any_reaches_other_nodes():
+    value = [None, 1.5, b"", {(1, "a"): [True]}, BERLIN.astimezone(datetime.UTC)]
+    request = Note(value, seen={(1, 2)})
+    encoding, body = codec.dump(request, "a", "till@b")
+    assert (encoding, repr(codec.Decoder(Note)(encoding, body))) == (MSGPACK, repr(request))
+
+
+def test_a_receiver_with_another_class_of_that_name_refuses_what_would_change():
+    twin = msgspec.defstruct("Note", [("value", Any)], bases=(otp.Request,), frozen=True)
+    with pytest.raises(msgspec.ValidationError, match="annotate that field"):
+        codec.Decoder(twin)(*codec.dump(Note(PRICE)))
+
+
+def test_a_refused_pickle_says_whether_the_handler_has_run():
+    refusal = Envelope(ERROR, "", "", body=codec.encode(Failure("undecodable", codec.NO_PICKLE)))
+    with raises(otp.Undecodable, "annotate its field", processed=False):
+        codec.load_answer(Note(PRICE), "till", refusal)
+    with raises(otp.Undecodable, "its reply is pickled", processed=True):
+        codec.load_answer(Note(1), "till", refusal)
+
+
+def test_a_replaced_state_never_changes_its_type():
+    with pytest.raises(TypeError, match="another type"):
+        codec.dump(otp.sys.ReplaceState({"price": PRICE}))
 
 
 @pytest.mark.long

@@ -127,7 +127,7 @@ def test_a_worker_of_another_user_names_no_file_for_an_executor(confined: otp.No
 
 
 def test_a_worker_of_another_user_cannot_reply_with_a_pickle(confined: otp.Node) -> None:
-    with raises(otp.Undecodable, NO_PICKLE, processed=False):
+    with raises(otp.Undecodable, "its reply is pickled", processed=True):
         confined.call("attacker", u.Attack("reply"))
 
 
