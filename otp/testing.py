@@ -2,7 +2,7 @@
 
     def test_a_killed_counter_is_restarted(otp_start):
         node = otp_start(tree)
-        with node.expect(otp.ChildStarted, "root/counter") as started:
+        with node.expect(otp.ChildStarted, "counter") as started:
             before = node.kill("counter")
         assert started.report.pid != before
 
@@ -14,7 +14,7 @@
 
     def test_the_supervisor_does_not_give_up_after_a_crash(otp_start):
         node = otp_start(tree)
-        with node.expect(otp.ChildStarted, "root/counter", never=[otp.GaveUp]):
+        with node.expect(otp.ChildStarted, "counter", never=[otp.GaveUp]):
             node.crash("counter")
 
 pytest loads the plugin automatically once otp is installed.
@@ -443,7 +443,7 @@ def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
 
 @_fixture
 def otp_expect() -> Expect:
-    """Waits for reports of any node: `with otp_expect(node, (ChildExited, "root/a"), GaveUp):`.
+    """Waits for reports of any node: `with otp_expect(node, (ChildExited, "a"), GaveUp):`.
 
     The reports may arrive in any order. A report in `never` raises Unexpected.
     """

@@ -435,7 +435,7 @@ class AsyncNode(AsyncNames):
     ) -> AbstractAsyncContextManager[Expected[Reported]]:
         """Waits, at the end of the `with` block, for a report that arrives after its start::
 
-            async with node.expect(otp.ChildStarted, "root/cache") as started:
+            async with node.expect(otp.ChildStarted, "cache") as started:
                 old_pid = await node.kill("cache")
             assert started.report.pid != old_pid
 
@@ -455,7 +455,7 @@ class AsyncNode(AsyncNames):
     ) -> AbstractAsyncContextManager[Expected[Report]]:
         """Waits, at the end of the `with` block, for several reports in any order::
 
-            async with node.expect_each(otp.ChildExited, (otp.ChildStarted, "root/cache")):
+            async with node.expect_each(otp.ChildExited, (otp.ChildStarted, "cache")):
                 await node.kill("cache")
 
         Each of `wanted` is the type of a report, or a pair of a type and a path. `reports` lists
@@ -471,7 +471,7 @@ class AsyncNode(AsyncNames):
     async def expect_none(self, *never: Wanted, within: float = 0.0) -> AsyncIterator[ExpectedNone]:
         """Raises Unexpected if one of these reports arrives during the `with` block::
 
-            async with node.expect_none((otp.ChildExited, "root/cache")):
+            async with node.expect_none((otp.ChildExited, "cache")):
                 await node.call("cache", Get("missing"))
 
         Each of `never` is the type of a report, or a pair of a type and a path. It watches from the

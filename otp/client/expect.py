@@ -1,6 +1,6 @@
 """Waits for reports of a node, without missing early ones and without `sleep`.
 
-    with node.expect(otp.ChildStarted, "root/counter") as started:
+    with node.expect(otp.ChildStarted, "counter") as started:
         node.kill("counter")
     print(started.report.pid)
 
@@ -145,7 +145,8 @@ def _pair(wanted: Wanted) -> tuple[type[Report], str | None]:
 
 
 def _matches(report: Report, kind: type[Report], path: str | None) -> bool:
-    return isinstance(report, kind) and path in (None, report.path)
+    """A child is named as in `kill` and `ref`, or with the root's id, as in its reports."""
+    return isinstance(report, kind) and path in (None, report.path, report.path.partition("/")[2])
 
 
 def _description(kind: type[Report], path: str | None) -> str:

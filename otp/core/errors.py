@@ -174,7 +174,7 @@ class Overloaded(OtpError):
 class Undecodable(OtpError, ValueError):
     """The receiver does not accept this message; `problem` says why. It was not processed.
 
-    However, if `processed` is True, the method or handler did run, but its result could not be sent.
+    However, if `processed` is True, the handler did run, but its result could not be sent.
     """
 
     processed = False

@@ -49,6 +49,15 @@ def test_a_report_is_selected_by_type_and_path() -> None:
     assert started_first.report == A
 
 
+@pytest.mark.parametrize("name", ["a", "root/a"])
+def test_a_child_is_named_with_or_without_the_root(name: str) -> None:
+    with Expected[Report](Sent(B, A), [(otp.ChildStarted, name)]) as started:
+        pass
+    assert started.report == A
+    with pytest.raises(otp.Unexpected), ExpectedNone(Sent(OUT), [(otp.ChildExited, name)]):
+        pass
+
+
 def test_reports_are_in_the_order_of_the_arguments() -> None:
     wanted: list[Wanted] = [(otp.ChildExited, "root/a"), otp.ChildStarted, otp.ChildStarted]
     with Expected[Report](Sent(A, GAVE_UP, B, OUT), wanted) as seen:
