@@ -144,6 +144,15 @@ class StartFacts(Facts):
             for parameter in parameters
         ]
 
+    @cached_property
+    def text_parameters(self) -> list[str]:
+        """The parameters that are annotated as `str`, alone or with None."""
+        try:
+            parameters = signature_of(self._value).parameters.values()
+        except (TypeError, ValueError):
+            return []
+        return [one.name for one in parameters if one.kind in _BY_NAME and _is_text(one.annotation)]
+
     def accepts(self, name: str) -> bool:
         """Returns whether there is a parameter of this name."""
         return any(one.name == name and one.kind in _BY_NAME for one in self._parameters)
@@ -165,6 +174,12 @@ class StartFacts(Facts):
             is_needed = parameter.default is parameter.empty and parameter.kind not in _VARIADIC
             if is_needed and (parameter.name not in keys or parameter.name not in names):
                 yield None, f"{self._title} needs the argument {format_value(parameter.name)}"
+
+
+def _is_text(hint: Any) -> bool:
+    if isinstance(hint, str):  # postponed, and evaluating it would run the user's code
+        return hint.replace(" ", "") in ("str", "str|None", "None|str", "Optional[str]")
+    return hint is str or hint == str | None
 
 
 def is_server_class(start: Any) -> bool:

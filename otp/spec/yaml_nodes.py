@@ -76,6 +76,11 @@ class Mark(NamedTuple):
     line: int
     column: int
 
+    @classmethod
+    def of(cls, parsed: yaml.Node | yaml.Event, file: str) -> Mark:
+        """Returns the place at which a node or an event of PyYAML begins."""
+        return cls(file, *_from_1(parsed.start_mark))
+
 
 class ScalarNode(NamedTuple):
     """A YAML scalar as written. `plain` means unquoted, `variable` that it is just `${NAME}`."""
@@ -167,6 +172,11 @@ def parse(text: str, file: str) -> list[yaml.Node]:
         raise _syntax(error, text, file) from None
 
 
+def events(text: str) -> Iterator[yaml.Event]:
+    """The events of a YAML text. Unlike its nodes, they have the anchors and the tags as typed."""
+    yield from yaml.parse(text, _Loader)
+
+
 def choose(documents: list[yaml.Node], file: str, tree: str | None) -> yaml.Node:
     """The only document that is not empty, or the document with the id `tree`."""
     full = [d for d in documents if not (isinstance(d, yaml.ScalarNode) and d.value == "")]
@@ -204,7 +214,7 @@ def _id(document: yaml.Node) -> str:
 def _check_size(text: str, file: str) -> None:
     """Raises SpecError for a text that is too deep or long to compose, which recurses in C."""
     depth = nodes = 0
-    for event in yaml.parse(text, _Loader):
+    for event in events(text):
         if isinstance(event, yaml.CollectionStartEvent):
             depth += 1
         elif isinstance(event, yaml.CollectionEndEvent):
@@ -272,7 +282,7 @@ class Reader:
 
     def read(self, node: yaml.Node, file: str, depth: int = 0) -> Node:
         """Converts a node, with aliases, merges and variables expanded."""
-        mark = _mark(node, file)
+        mark = Mark.of(node, file)
         self._nodes += 1
         if self._nodes > NODES_MAX or depth > NESTING_MAX:
             self.problem(mark, "aliases expand to too many values; does one contain itself?")
@@ -325,7 +335,7 @@ class Reader:
         own: dict[str, MappingEntry] = {}
         merged: dict[str, MappingEntry] = {}
         for key, value in node.value:
-            mark = _mark(key, file)
+            mark = Mark.of(key, file)
             if not isinstance(key, yaml.ScalarNode):
                 self.problem(mark, "a key must be text")
             elif key.tag == _PLAIN and key.value == "<<":
@@ -349,7 +359,3 @@ class Reader:
                 yield source.entries
             else:
                 self.problem(source.mark, "`<<` needs a mapping, or a list of mappings")
-
-
-def _mark(node: yaml.Node, file: str) -> Mark:
-    return Mark(file, *_from_1(node.start_mark))
