@@ -101,29 +101,29 @@ def _as_key(value: Any) -> msgspec.Raw | None:
 # ---------------------------------------------------------------- checks of requests and replies
 
 
-def loss_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
-    """Returns a function that says whether a value would lose its subclass or its time zone.
+def type_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
+    """Returns a function that says whether a part of a value would arrive with another type.
 
     Returns None if no value of this type can, so that most messages cost nothing. `is_exact`: the
     values are of this very class.
     """
     if (info := _info_of(annotation)) is None:
         return None
-    check = (_fields_check if is_exact else _check)(info, _own_loss, {})
-    parts = list(_all_in(info))
-    if check is None or any(isinstance(part, _TIMES) for part in parts):
-        return check
+    untyped = _check(info, _own_untyped, {}) if any(map(_is_untyped, _all_in(info))) else None
+    subclass = (_fields_check if is_exact else _check)(info, _own_subclass, {})
+    if subclass is None:
+        return untyped
     # Few classes have any subclass. Asking them is faster than looking at each part of a value.
-    classes = [_class_of(part) for part in parts if isinstance(part, _RECORDS)]
-    return lambda value: any(map(type.__subclasses__, classes)) and check(value)
+    classes = [_class_of(part) for part in _all_in(info) if isinstance(part, _RECORDS)]
+    return _any_of([untyped, lambda v: any(map(type.__subclasses__, classes)) and subclass(v)])
 
 
-def untyped_check(annotation: Any) -> Check | None:
-    """Returns a function that says whether a part under `Any` would arrive with another type."""
+def zone_check(annotation: Any) -> Check | None:
+    """Like `type_check`, for a time that would arrive in UTC instead of its own zone."""
     info = _info_of(annotation)
-    if info is None or not any(map(_is_untyped, _all_in(info))):
+    if info is None or not any(isinstance(part, _TIMES) for part in _all_in(info)):
         return None
-    return _check(info, _own_untyped, {})
+    return _check(info, _own_zone, {})
 
 
 def _info_of(annotation: Any) -> types.Type | None:
@@ -133,14 +133,18 @@ def _info_of(annotation: Any) -> types.Type | None:
         return None
 
 
-def _own_loss(info: types.Type, is_key: bool) -> Check | None:
-    if isinstance(info, _TIMES):
-        return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
+def _own_zone(info: types.Type, is_key: bool) -> Check | None:
+    if not isinstance(info, _TIMES):
+        return None
+    return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
+
+
+def _own_subclass(info: types.Type, is_key: bool) -> Check | None:
     # A subclass of a struct with a tag has another tag, which the receiver refuses.
-    if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
-        cls = _class_of(info)
-        return lambda value: type(value) is not cls and isinstance(value, cls)
-    return None
+    if not isinstance(info, _RECORDS) or getattr(info, "tag", None) is not None:
+        return None
+    cls = _class_of(info)
+    return lambda value: type(value) is not cls and isinstance(value, cls)
 
 
 def _own_untyped(info: types.Type, is_key: bool) -> Check | None:

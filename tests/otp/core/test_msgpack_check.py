@@ -1,4 +1,4 @@
-"""Within a node, a value arrives as it was. To other nodes, it travels by its declared type."""
+"""Within a node, a value arrives as it was. To other nodes, it keeps its type or is refused."""
 
 from __future__ import annotations
 
@@ -71,13 +71,19 @@ def arrives(request):
     [
         Charge(Discounted(1000, 300)),
         Charge(by_day={"monday": [Order(1), Discounted(2)]}),
-        Charge(pair=(1, Point(BERLIN))),
         Charge(item=Item([Item([Gift(card="for you")])])),
         Charge(Discounted(1000, 300), padding=bytes(LARGE_BYTES_MIN)),
     ],
-    ids=["subclass", "nested", "zone", "struct", "large"],
+    ids=["subclass", "nested", "struct", "large"],
 )
-def test_a_request_arrives_as_it_was_and_leaves_the_node_as_msgpack(request_):
+def test_an_object_of_a_subclass_arrives_whole_or_is_refused(request_):
+    assert repr(arrives(request_)) == repr(request_)
+    with raises(otp.Undecodable, "its exact type", processed=False):
+        codec.dump(request_, "a", "till@b")
+
+
+def test_a_time_keeps_its_zone_and_leaves_the_node_in_utc():
+    request_ = Charge(pair=(1, Point(BERLIN)))
     assert repr(arrives(request_)) == repr(request_)
     encoding, body = codec.dump(request_)
     frame = codec.encode_frame(Envelope(CALL, "", "", codec=encoding, body=body))
@@ -109,8 +115,8 @@ def test_a_reply_arrives_as_it_was_if_the_caller_has_declared_its_type():
 
 
 def test_most_types_need_no_check():
-    assert msgpack_check.loss_check(dict[str, list[int | None]]) is None
-    assert msgpack_check.untyped_check(Charge) is None
+    assert msgpack_check.type_check(dict[str, list[int | None]]) is None
+    assert msgpack_check.zone_check(dict[str, list[Order]]) is None
 
 
 class Note(otp.Request[dict[str, Any]], frozen=True):
