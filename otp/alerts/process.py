@@ -28,6 +28,7 @@ from otp.core.protocol.alert_tasks import (
     MESSAGE_BYTES_MAX,
     AlertTask,
     command_seconds,
+    missing_command,
 )
 from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import AlertResult, AlertRound
@@ -43,7 +44,7 @@ LINE_CHARS_MAX = 900
 
 
 def problems_of(found: Status) -> dict[str, str]:
-    """Returns what makes `otp status --strict --jobs` fail: a line for each path and kind."""
+    """Returns what makes `otp status --strict` fail: a line for each path and kind."""
     problems = {}
     failed_servers = [one.path for one in found.warnings if one.kind == "failed_wake"]
     for row in found.down:
@@ -64,7 +65,7 @@ def problems_of(found: Status) -> dict[str, str]:
             key = one.path + DOWN if is_outage else f"{one.path}: {one.kind}"
             problems[key] = f"{one.path}: {one.text}"
     if not (problems or found.ok):
-        problems["the node: not ok"] = "something is wrong; see `otp status --strict --jobs`"
+        problems["the node: not ok"] = "something is wrong; see `otp status --strict`"
     return problems
 
 
@@ -82,7 +83,7 @@ def check(run_dir: str) -> dict[str, str]:
     """Returns the problems of a node. A check that fails, for whatever reason, is one."""
     try:
         with closing(ControlConnection.of(run_dir)) as control:
-            return problems_of(status(control, jobs=True, strict=True))
+            return problems_of(status(control, strict=True))
     except Exception as error:
         return {NO_ANSWER: f"the node cannot be checked: {str(error) or type(error).__name__}"}
 
@@ -106,6 +107,8 @@ class Alerts:
         if is_test:
             policy.test()
         self._deliver()
+        if policy.pending is None:  # otherwise the command has just failed
+            policy.command_error = missing_command(options)
         command: AlertResult = "failed" if policy.command_error else "sent"
         ping = self._ping() if options.ping or options.ping_file else "none"
         errors = {FAILED_PING: policy.ping_error, FAILED_ALERT: policy.command_error}

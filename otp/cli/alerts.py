@@ -13,10 +13,7 @@ TEST_SECONDS_MAX = 300.0
 _LINES = {
     ("command", "sent"): "the command has run; check that its message arrives",
     ("ping", "sent"): "the monitor has accepted a ping",
-    (
-        "ping",
-        "skipped",
-    ): "no ping was sent, since not all is well; see `otp status --strict --jobs`",
+    ("ping", "skipped"): "no ping was sent, since not all is well; see `otp status --strict`",
 }
 
 

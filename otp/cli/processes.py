@@ -78,9 +78,7 @@ def _status(arguments: argparse.Namespace) -> int:
     options = node_options(arguments)  # before the node is looked up
     arguments.run_dir = run_dir(arguments)
     with connection_to(arguments.run_dir) as control:
-        found, facts = examine(
-            control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict
-        )
+        found, facts = examine(control, arguments.paths, strict=arguments.strict)
 
     if is_terminal(sys.stdout) and not arguments.json:
         from otp.cli import status_screen
@@ -123,8 +121,6 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
 
     if arguments.paths:
         raise UsageError("--cluster checks all children; leave out PATH")
-    if arguments.jobs:
-        raise UsageError("--cluster shows failed jobs as warnings; use --strict instead of --jobs")
     with connection_to(run_dir(arguments)) as control:
         found = judge_cluster(require_cluster(control))
     headings = ("NODE", "STATUS", "RELEASE", "HOLDS")
@@ -149,7 +145,8 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
                 narrow += [("", "", "", path) for path in others]
             lines = tables.narrow(narrow, tables.Layout(optional=["RELEASE"]), "status")
 
-    findings = [*found.problems, *(f"warning: {text}" for text in found.warnings)]
+    findings = [*found.problems]
+    findings += [f"warning: {text}" for text in found.warnings if text not in found.problems]
     findings += [f"note: {text}" for text in found.notes]
     if found.is_all_well:
         findings.append("all is well")
@@ -253,8 +250,7 @@ def _ps_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _status_arguments(parser: argparse.ArgumentParser) -> None:
-    text = "also exit with code 3 if the last run of any job failed"
-    parser.add_argument("--jobs", action="store_true", help=text)
+    parser.add_argument("--jobs", action="store_true", help=argparse.SUPPRESS)  # has no effect
     text = "also exit with code 3 if there is any warning"
     parser.add_argument("--strict", action="store_true", help=text)
     text = "check all nodes of the cluster, and show their releases and singletons"
@@ -307,13 +303,13 @@ examples:
 
 The command lists each child that should be running but is not, and then exits with 3. Children that
 have finished, await their schedule or were stopped on request do not count. The code is also 3 if a
-durable shard lacks a writer or a copy; see `otp durable`. Running updates and warnings are listed
-too.
+job's last run has failed, or a durable shard lacks a writer or a copy. Running updates and warnings
+are listed too.
 
 Since a missing copy on another node counts, do not use this command as the health check of a node
 in a cluster: one failure would fail them all. Use /ready on the port of `metrics` instead.
 
-With --cluster, the exit code is 3 if a node is missing, a child is down on any node, a singleton
+With --cluster, the exit code is 3 if a node is missing, the check fails on any node, a singleton
 runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node
 reports through the record store, so a change takes a few seconds to show. RELEASE is a hash of the
 Python sources and installed packages. Unlike the name in `otp ps`, it ignores the folder.""",

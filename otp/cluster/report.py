@@ -153,6 +153,8 @@ class Reporter:
             conditions=self._latest(GetConditions()),
         )
         found = assess(facts)
+        # Only the first lines are sent, and a failed job decides the exit code of their reader.
+        found.warnings.sort(key=lambda warning: warning.kind != "failed_job")
         root = self._supervisors.tree.id
         states = {path: singleton_state(f"{root}/{path}", rows) for path in view.singletons}
         elsewhere = {path for member in view.members.values() for path in member.singletons}

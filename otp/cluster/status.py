@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from otp.core.cluster import ClusterView, NodeReport, Verdict
+from otp.core.phrases import LAST_RUN
 from otp.core.protocol.key_slots import SLOTS
 from otp.core.states import Style
 from otp.core.text import one_line
@@ -48,7 +49,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     """The health of all nodes, as `otp status --cluster` shows it.
 
     `ok` means that there are no `problems`: a missing node, a child that is down or runs nowhere,
-    or an unreachable record store. There can still be `warnings`, such as differing releases.
+    a failed job, or an unreachable record store. There can still be `warnings`, such as differing
+    releases.
 
     `nodes` is by name. `singletons` maps the path of each singleton, without the root, to the nodes
     that hold it.
@@ -99,6 +101,7 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
         else:
             member = view.members[name]
             problems += _about(name, member.problems)
+            problems += _about(name, filter(_is_failed_job, member.warnings))
             warnings += _about(name, member.warnings)
             doubts += _about(name, member.doubts)
             notes += _about(name, member.notes)
@@ -138,6 +141,10 @@ def _verdict(view: ClusterView, name: str, report: NodeReport) -> Verdict:
         return "down"
     shared = [*disagreements(view), *not_running(view, report.singletons, allow_starts=True)]
     return "warning" if report.warnings or shared else "ok"
+
+
+def _is_failed_job(warning: str) -> bool:
+    return warning.partition(": ")[2].startswith(LAST_RUN)
 
 
 def _about(node: str, lines: Iterable[str]) -> list[str]:

@@ -10,17 +10,19 @@ from otp.core.errors import Problem
 from otp.core.system import executables
 from otp.core.system.safe_paths import ROOT, effective_user, foreign_folder, user_name
 from otp.core.system.typed_paths import absolute
-from otp.core.text import format_value, parse_tcp
+from otp.core.text import format_value, parse_tcp, without_urls
 from otp.core.tree import SOCKET_MARK, names_descriptor
 from otp.spec import environment, socket_address
 from otp.spec.child_checks import start_facts
 from otp.spec.replicas import MARK
 from otp.spec.tree import (
+    AlertOptions,
     ChildLogs,
     ChildSpec,
     ClusterOptions,
     Liveness,
     MetricsSpec,
+    NodeOptions,
     Ready,
     Supervisor,
     inherited,
@@ -31,7 +33,7 @@ from otp.spec.update_checks import hosts_overlap
 
 
 def missing_programs_and_folders(tree: Supervisor) -> Iterator[Problem]:
-    """Yields what the children of a valid tree need and this machine lacks: programs and folders.
+    """Yields what a valid tree needs and this machine lacks: programs and folders.
 
     That is no mistake in the tree, which may be for another machine. Neither is a `{socket}`
     without a `socket`, which may be meant as text.
@@ -45,6 +47,26 @@ def missing_programs_and_folders(tree: Supervisor) -> Iterator[Problem]:
             yield Problem(text, file, line, column, f"{tree.id}/{path}.command")
         for field, text in _missing(spec):
             yield Problem(text, path=f"{tree.id}/{path}.{field}")
+    if tree.node is not None:
+        for field, text in _missing_for_node(tree.node):
+            yield Problem(without_urls(text), path=f"{tree.id}.node.{field}")
+
+
+def _missing_for_node(options: NodeOptions) -> Iterator[tuple[str, str]]:
+    """The node needs these only to report trouble, so a mistake would show too late."""
+    alerts = options.alerts if isinstance(options.alerts, AlertOptions) else AlertOptions()
+    search = os.environ.get("PATH", os.defpath)
+    for field, command in {
+        "alerts.command": alerts.command,
+        "on_give_up": options.on_give_up,
+    }.items():
+        if command and (problem := executables.obstacle(command[0], search)):
+            yield field, problem
+    if alerts.ping_file and not os.path.exists(alerts.ping_file):
+        yield (
+            "alerts.ping_file",
+            f"there is no file {format_value(alerts.ping_file)} on this machine",
+        )
 
 
 def namesake_of_root(tree: Supervisor) -> Iterator[Problem]:
@@ -77,11 +99,9 @@ def _missing(spec: ChildSpec) -> Iterator[tuple[str, str]]:
     for field, command in commands.items():
         if not command or MARK in command[0]:
             continue
-        where = command[0], variables.get("PATH", os.defpath), spec.cwd or ""
-        if problem := executables.problem_with(*where):
-            yield field, f"cannot run {format_value(command[0])}: {problem}"
-        elif not executables.find(*where):
-            yield field, f"there is no program {format_value(command[0])} on this machine"
+        search = variables.get("PATH", os.defpath)
+        if problem := executables.obstacle(command[0], search, spec.cwd or ""):
+            yield field, problem
 
 
 def class_warnings(tree: Supervisor) -> Iterator[Problem]:

@@ -45,7 +45,7 @@ echo 'exec {sys.executable} -m pip --python .venv "$@"' > .venv/bin/pip; chmod +
 """
 """Lends our pip to each new environment, since installing one takes seconds."""
 SHORTER_WAITS = {
-    "frequent_restarts: true": "frequent_restarts: true, every: 1",
+    "ops@example.org]}": "ops@example.org], every: 1}",
     "update: {stable_for: 5s}": "update: {stable_for: 0}\n    backoff: {initial: 10ms}",
 }
 

@@ -99,7 +99,8 @@ class Operator:
     def await_health(self, count: int) -> None:
         """Waits until `otp status` passes in each pod of the shop."""
         for name in self.await_ready("shop", count):
-            self.type(f"until kubectl exec {name} -- otp status; do sleep {POLL_SECONDS}; done")
+            check = f"kubectl exec {name} -- otp status shows orders"
+            self.type(f"until {check}; do sleep {POLL_SECONDS}; done")
 
     def books(self) -> audit.Books:
         """Makes a backup, and reads it."""

@@ -47,9 +47,9 @@ from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (pu
 class Status(msgspec.Struct, frozen=True):
     """The health of a node, or of some of its children, at the time `at`.
 
-    `ok` is what `otp status` bases its exit code on: no child is `down`, and every shard has its
-    writer and copies (`has_all_shards`). There can still be `warnings`; all is well only if there
-    are none.
+    `ok` is what `otp status` bases its exit code on: no child is `down`, no job has failed, and
+    every shard has its writer and copies (`has_all_shards`). There can still be `warnings`; all is
+    well only if there are none.
 
     `named` has the children that were asked for, and `failed_jobs` the jobs whose last run failed.
     `updates` are running, waiting or failed. `durable` lists the problems of durable children,
@@ -78,22 +78,18 @@ class Status(msgspec.Struct, frozen=True):
 
 
 def status(
-    control: ControlConnection,
-    paths: Sequence[str] = (),
-    *,
-    jobs: bool = False,
-    strict: bool = False,
+    control: ControlConnection, paths: Sequence[str] = (), *, strict: bool = False
 ) -> Status:
-    """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError.
+    """Judges these children, or all. Raises OtpError.
 
     With `strict`, it waits longer for the node to compare its code with the disk, and to join its
     cluster.
     """
-    return examine(control, paths, jobs=jobs, strict=strict)[0]
+    return examine(control, paths, strict=strict)[0]
 
 
 def examine(
-    control: ControlConnection, paths: Sequence[str], *, jobs: bool, strict: bool
+    control: ControlConnection, paths: Sequence[str], *, strict: bool
 ) -> tuple[Status, Facts]:
     """Returns what `status` does, and the facts on which it rests."""
     cluster = cluster_of(control, wait=strict)
@@ -158,7 +154,7 @@ def examine(
     )
     notes = [releases.note] if releases.note else []
     judged = Status(
-        ok=has_all_shards and not (down or (jobs and has_failed_job)),
+        ok=has_all_shards and not (down or has_failed_job),
         at=now,
         named=named,
         down=down,

@@ -60,6 +60,8 @@ def fixed_options(options: NodeOptions) -> dict[str, str]:
     fixed["alerts"] = _NO_ALERTS
     if options.alerts is not None:  # only a checksum, since it has secrets
         alerts = msgspec.json.decode(msgspec.json.encode(options.alerts))
+        # The checksum must stay that of 0.9.0, for which `false` was the same as no value.
+        fixed["alerts.frequent_restarts"] = str(alerts.get("frequent_restarts") is not False)
         if not alerts.get("frequent_restarts"):  # a running node may be older than this field
             alerts.pop("frequent_restarts", None)
         fixed["alerts"] = str(zlib.crc32(msgspec.json.encode(alerts)))

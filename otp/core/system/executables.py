@@ -9,6 +9,8 @@ from __future__ import annotations
 import errno
 import os
 
+from otp.core.text import format_value
+
 FIRST_LINE_BYTES = 256
 """How much of a script the kernel reads for the path of its interpreter."""
 
@@ -24,6 +26,15 @@ def find(name: str, search: str, folder: str = "") -> str:
     places = [os.path.join(folder, one, name) for one in search.split(os.pathsep)]
     files = [file for file in places if os.path.isfile(file)]
     return next((file for file in files if os.access(file, os.X_OK)), files[0] if files else "")
+
+
+def obstacle(name: str, search: str, folder: str = "") -> str:
+    """Returns why a program could not be executed, without trying it. Empty if it probably can."""
+    if problem := problem_with(name, search, folder):
+        return f"cannot run {format_value(name)}: {problem}"
+    if not find(name, search, folder):
+        return f"there is no program {format_value(name)} on this machine"
+    return ""
 
 
 def why_failed(error: Exception, name: str, search: str) -> tuple[int, str]:

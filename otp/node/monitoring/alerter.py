@@ -19,7 +19,12 @@ import msgspec
 
 from otp.core.loop.contained_reactor import contained_callbacks
 from otp.core.loop.reactor import Reactor, Timer
-from otp.core.protocol.alert_tasks import FAILED_ALERT, MESSAGE_BYTES_MAX, AlertTask
+from otp.core.protocol.alert_tasks import (
+    FAILED_ALERT,
+    MESSAGE_BYTES_MAX,
+    AlertTask,
+    missing_command,
+)
 from otp.core.protocol.frames import NodeConfig
 from otp.core.requests import AlertRound, Condition
 from otp.core.system.frozen import python_command
@@ -62,6 +67,7 @@ class Alerter:
         self._timer: Timer | None = None  # the next start, or the limit of the process's silence
         self._tests = deque[Respond]()
         self.conditions: dict[str, Condition] = {}
+        self._error_at_start = missing_command(config.alerts)
 
     def start(self) -> None:
         """Starts the process. It is restarted without limit, until `stop`."""
@@ -72,6 +78,9 @@ class Alerter:
             return
         self._reactor.read(self._socket, self._receive)
         self._expect_round()
+        if self._error_at_start:  # a script may ask for the status before the first check is over
+            self._set_errors({FAILED_ALERT: self._error_at_start})
+            self._error_at_start = ""
 
     def _spawn(self, failure: str) -> socket.socket:
         """Its own session keeps Ctrl-C from it, and lets the node kill the command with it."""

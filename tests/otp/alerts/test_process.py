@@ -75,6 +75,20 @@ def kinds(node):
     return {one.kind for one in node.status().warnings}
 
 
+def test_a_missing_command_is_a_warning_before_any_alert(otp_start, alerts, monitor, tmp_path):
+    program = tmp_path / "sendmial"
+    node = otp_start(otp.Supervisor("shop"), alerts=alerts | {"command": [str(program)]})
+
+    (warning,) = node.status().warnings
+    assert warning.kind == "failed_alert"
+    assert "there is no program" in warning.text
+    assert not monitor.pings
+
+    program.symlink_to("/bin/true")
+    monitor.wait_for_pings()
+    wait_until(lambda: node.status().is_all_well)
+
+
 def test_a_failed_job_stops_the_pings_and_runs_the_command(otp_start, alerts, mails, monitor):
     script = f"test -e {mails.folder}/fixed"
     job = otp.ChildSpec("backup", command=["sh", "-c", script], restart="never", autostart=False)

@@ -622,7 +622,7 @@ def test_a_failed_job_has_a_line_until_its_next_good_run(site):
         with site.node.expect(otp.ChildExited, "shop/backup"):
             site.otp("start", "backup")
         plain, with_jobs = site.otp("status"), site.otp("status", "--jobs")
-        assert (plain.stdout, plain.returncode, with_jobs.returncode) == (text, 0, code)
+        assert (plain.stdout, plain.returncode, with_jobs.returncode) == (text, code, code)
         (site.folder / "space").touch()
 
 

@@ -59,6 +59,7 @@ CASES = {
     "missing": (replace(VIEW, peers=("b", "c")), False, "ok ok missing", []),
     "child down": (with_holder(problems=("root/web: failed",)), False, "ok down", []),
     "warning": (with_holder(warnings=("root/web: crash loop",)), True, "ok warning", []),
+    "failed job": (with_holder(warnings=("root/x: its last run failed",)), False, "ok warning", []),
     "not held": (replace(VIEW, holders={}), False, "warning warning", ["singleton_down"]),
     "starting": (with_holder(singletons={"beat": "starting"}), False, "ok ok", []),
     "never ready": (

@@ -708,6 +708,17 @@ def test_programs_and_folders_that_do_not_exist(
     assert found == ([f"shop/web/a.{problem}"] if problem else [])
 
 
+def test_what_the_node_needs_to_report_trouble_must_exist() -> None:
+    alerts = {"command": ["sendmial", "ops"], "ping_file": "/no/ping"}
+    tree = Supervisor("shop", node=NodeOptions(alerts=alerts, on_give_up=["no-such"]))
+
+    assert list(map(str, missing_programs_and_folders(tree))) == [
+        "shop.node.alerts.command: there is no program 'sendmial' on this machine",
+        "shop.node.on_give_up: there is no program 'no-such' on this machine",
+        "shop.node.alerts.ping_file: there is no file '/no/ping' on this machine",
+    ]
+
+
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can make folders of other users")
 def test_folders_of_other_users_are_named_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -418,17 +418,17 @@ def test_an_unwritable_state_folder_warns_until_it_is_repaired(state):
     assert not node.warnings and Single(tree).job.result == "ok"
 
 
-def test_three_skipped_runs_in_a_row_get_a_note():
+def test_three_skipped_runs_in_a_row_are_a_warning():
     node = Single(shop(NIGHTLY))
 
-    def notes_after_skip():
+    def warnings_after_skip():
         node.parts.report(RunSkipped("shop/backup", 0, "the last run has not ended"))
-        return assess(Facts(0, [], jobs=node.get(requests.GetJobs()))).notes
+        return assess(Facts(0, [], jobs=node.get(requests.GetJobs()))).warnings
 
-    assert not notes_after_skip() and not notes_after_skip()
-    assert "3 runs in a row" in notes_after_skip()[0].text and not node.warnings
+    assert not warnings_after_skip() and not warnings_after_skip()
+    assert "3 runs in a row" in warnings_after_skip()[0].text
     node.run(NORMAL)
-    assert not notes_after_skip()
+    assert not warnings_after_skip()
 
 
 def test_records_merge_in_any_order():

@@ -175,8 +175,8 @@ def test_a_program_does_not_log_a_planned_exit_as_a_warning():
 def test_frequent_restarts_name_the_field_if_the_exits_were_normal(start, reason, every):
     node = start(PLAIN)
     exits(node, reason, every=every, times=5)
-    (note,) = findings(node).notes
-    assert ("`recycle: true`" in note.text) == (reason == NORMAL)
+    (warning,) = findings(node).warnings
+    assert ("`recycle: true`" in warning.text) == (reason == NORMAL)
 
 
 @pytest.mark.parametrize("reason", [NORMAL, CRASH])
@@ -200,7 +200,7 @@ def test_the_alert_and_the_status_name_the_field(otp_start, capsys):
     eventually(lambda: any(row.next_start for row in node.processes()))
 
     with closing(ControlConnection.of(node.run_dir)) as control:
-        (line,) = problems_of(status(control, [], jobs=True, strict=True)).values()
+        (line,) = problems_of(status(control, [], strict=True)).values()
     assert "`recycle: true`" in line
     assert main(["status", "--run-dir", node.run_dir]) == 3
     assert "`recycle: true`" in capsys.readouterr().out
