@@ -6,7 +6,7 @@ import dis
 import inspect
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from otp.core.messages import Address
 from otp.durable.classes.fields import default_of, field_problems, fields_of
@@ -31,6 +31,14 @@ def _check_name(function: str, name: object) -> None:
         raise ValueError(f"{function}: {problem}")
 
 
+class Deletion(NamedTuple):
+    """The fields and the deferred calls as `delete` found them, and the names assigned since."""
+
+    snapshots: dict[str, object]
+    planned: list[Planned]
+    assigned: set[str]
+
+
 class DurableContext:
     """The `self.otp` of a durable actor. It collects a method's effects other than field changes.
 
@@ -53,6 +61,8 @@ class DurableContext:
         self.calls = []
         self.cancelled = []
         self._planned: list[Planned] = []
+        self._snapshots: Callable[[], dict[str, object]] = dict  # a shard replaces it
+        self._deletion: Deletion | None = None
 
     @overload
     def later(
@@ -125,8 +135,13 @@ class DurableContext:
                 return
 
     def delete(self) -> None:
-        """Removes this key and its timers when the method returns. Calls to others are kept."""
+        """Removes this key and its timers when the method returns. Calls to others are kept.
+
+        If the method goes on to change a field or set a timer, its call raises TypeError, and
+        nothing is saved.
+        """
         self.deleted = True
+        self._deletion = Deletion(self._snapshots(), [*self._planned], set())
 
     if not TYPE_CHECKING:  # else type checkers would accept any name
 
@@ -209,6 +224,15 @@ class Durable:
         for name in known:
             setattr(self, name, fields[name] if name in fields else default_of(cls, name))
         self.otp = DurableContext()
+
+    if not TYPE_CHECKING:  # else type checkers would accept any name
+
+        def __setattr__(self, name: str, value: Any) -> None:
+            # No snapshot shows that a field got the value that it had before `delete`.
+            context = self.__dict__.get("otp")
+            if type(context) is DurableContext and context._deletion is not None:
+                context._deletion.assigned.add(name)
+            super().__setattr__(name, value)
 
     # Lower packages ask the class, so that they need not import this one.
 

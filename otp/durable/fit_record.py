@@ -175,11 +175,11 @@ class FitStats(msgspec.Struct, frozen=True):
     is_incompatible: bool = msgspec.field(default=False, name="is_misfit")
     rename: Rename | None = None
     refusal: str = ""
-    """Why it runs no call under `protect`, which may be the problem of another shard."""
+    """Why it runs no call, which may be the problem of another shard."""
     awaits_check: bool = False
     """Whether its class needs a check that has not begun, since the copy is not current yet."""
 
     @property
     def is_cleared(self) -> bool:
-        """Whether the check is over, and `protect` has no objection."""
+        """Whether the check is over, and the class may run."""
         return not (self.awaits_check or self.is_checking or self.refusal)

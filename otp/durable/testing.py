@@ -107,9 +107,8 @@ class DurableKit:
         It logs each problem of `check` as a warning, and continues.
         """
         for problem in self.check(path, child):
-            unless = "" if is_durable(child) else " under `protect`"
-            text = "DurableKit: a real deploy would refuse %s%s: %s"
-            logging.getLogger("otp").warning(text, path, unless, problem)
+            text = "DurableKit: a real deploy would refuse %s: %s"
+            logging.getLogger("otp").warning(text, path, problem)
         if is_durable(child):
             shard = _Shard(path, child, lambda: self.now)
             if path in self._shards:

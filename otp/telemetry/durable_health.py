@@ -63,7 +63,7 @@ class ShardHealth(msgspec.Struct, frozen=True):
     checking: bool = False
     misfit: str = ""
     refusal: str = ""
-    """Whether the class is being checked, why it does not fit, and why `protect` refuses calls."""
+    """Whether the class is being checked, why it does not fit, and why calls are refused."""
 
     @property
     def why_missing(self) -> str:
@@ -126,8 +126,8 @@ class Health(msgspec.Struct, frozen=True):
         any, is complete. From then on only a fault of that copy counts, because the loss of a peer
         or of the store hits all nodes alike. So does filling the copies that replace a lost peer's.
 
-        In the `barred` shards, `protect` would not let the node's class run. Others serve them, but
-        only until a rollout has replaced these, too.
+        In the `barred` shards, the node's class may not run. Others serve them, but only
+        until a rollout has replaced these, too.
 
         No shard becomes ready while the records are lost: a rollout would go on to stop writers
         that nobody can replace, and the node's own copy may belong to an earlier group.

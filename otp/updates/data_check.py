@@ -106,10 +106,7 @@ class DataChecker:
         order = CallsCheck(
             run_dir=self._spawner.run_dir,
             verdict_file=str(self._file),
-            senders={
-                at: bool(sender.durable and sender.durable.protect)
-                for at, sender in senders.items()
-            },
+            senders=dict.fromkeys(senders, True),
             receivers={
                 at: payloads.index(spec.payload) if spec else None for at, spec in receivers.items()
             },

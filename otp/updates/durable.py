@@ -70,9 +70,7 @@ class DurableSteps:
             start = partial(checker.start_for_calls, senders, receivers, new)
             verdict: Verdict | str = yield from self._code.await_result(start)
         if isinstance(verdict, str):
-            text = f"the check of saved calls failed: {verdict}"
-            protect = any(sender.durable and sender.durable.protect for sender in senders.values())
-            verdict = Verdict(problem=text) if protect else Verdict(warnings=[text])
+            verdict = Verdict(problem=f"the check of saved calls failed: {verdict}")
         for warning in verdict.warnings:
             self._summary.warn(warning)
         if verdict.problem:

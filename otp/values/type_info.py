@@ -198,6 +198,15 @@ class TypeInfo:
         return any(models.has_hooks(part.cls) for _, part in self.walk() if part.kind == "record")
 
     @cached_property
+    def has_untyped_parts(self) -> bool:
+        """Whether a part has no annotation that says how it is read, as under `Any`."""
+        return any(
+            part.hint in (Any, object)
+            or (part.kind == "model" and part.cls.model_config.get("extra") == "allow")
+            for _, part in self.walk()
+        )
+
+    @cached_property
     def is_pydantic_dataclass(self) -> bool:
         """Whether this is a record that msgspec would build without its defaults and rules."""
         return self.kind == "record" and models.is_dataclass(self.cls)

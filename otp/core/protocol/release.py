@@ -103,7 +103,9 @@ class DataCheck(msgspec.Struct, frozen=True, tag=True):
 
 
 class CallsCheck(msgspec.Struct, frozen=True, tag=True):
-    """Checks saved calls to ordinary actors. `senders` says which children have `protect`.
+    """Checks saved calls to ordinary actors.
+
+    `senders` are the durable children, each with True: up to 0.9.0, the check only warns otherwise.
 
     `receivers` has the addresses that take calls, each with an index into `payloads`, or with None
     if the update removes it.

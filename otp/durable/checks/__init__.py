@@ -13,5 +13,5 @@ gate         the process that does so for a deploy
 fingerprint  tells whether a class may read its data differently than before
 background   checks the rows of a shard in a forked process
 inherited    keeps that process away from the shard's connections and files
-watch        the part of a shard that starts this check, and holds calls under `protect`
+watch        the part of a shard that starts this check, and holds calls until it has passed
 """

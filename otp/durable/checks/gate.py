@@ -58,8 +58,7 @@ def _unpacked(payload: bytes) -> tuple[Any, dict[str, Any], dict[str, Any] | Non
 
 
 def _judge(check: DataCheck, call: Call) -> Verdict:
-    cls, args, _ = _unpacked(check.payload)
-    protect = args["config"].protect
+    cls, _, _ = _unpacked(check.payload)
     if not importer.is_durable(cls):
         raise TypeError(f"{cls!r} is not an otp.Durable")
     for problem in cls._otp_durable_problems():
@@ -71,7 +70,7 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
     rises = cls._otp_version > min(versions, default=1)
     if _waits_for_data(check.child, call):
         return Verdict(rises)
-    if check.overrides and not _notify_shards(check, cls, call) and protect:
+    if check.overrides and not _notify_shards(check, cls, call):
         text = "a shard has missed the override; if it refuses calls, use"
         return Verdict(rises, warnings=[f"{text} `otp durable {check.child} --accept-class`"])
     if not check.reads_data:
@@ -87,8 +86,7 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
     found = done.scan().found
     for fit in local_stats(call, check.shards):
         if fit.is_incompatible and fit.rename and found and fit.rename.stands(found):
-            text = f"{cls.__name__} still does not fit its data: {fit.rename}"
-            return Verdict(rises, text) if protect else Verdict(rises, warnings=[text])
+            return Verdict(rises, f"{cls.__name__} still does not fit its data: {fit.rename}")
     _notify_shards(check, cls, call)
     return Verdict(rises)
 
@@ -135,7 +133,7 @@ def _judge_calls(check: CallsCheck, call: Call) -> Verdict:
             return None
         return ReceiverCheck(cls, address, types)
 
-    for sender, protect in check.senders.items():
+    for sender in check.senders:
         if _waits_for_data(sender, call):
             continue
         try:
@@ -143,6 +141,5 @@ def _judge_calls(check: CallsCheck, call: Call) -> Verdict:
         except OtpError as error:
             warnings.append(f"the saved calls of {sender} were not checked: {error}")
         else:
-            texts = [f"the new code strands saved calls: {one}" for one in findings]
-            (problems if protect else warnings).extend(texts)
+            problems += [f"the new code strands saved calls: {one}" for one in findings]
     return Verdict(problem=problems[0] if problems else "", warnings=warnings)

@@ -4,8 +4,8 @@ A writer compares its class with the record before each turn. That one place cov
 failover to a node with other code, a restore and an import. A follower with another class checks
 once, so that the warning comes before the failover.
 
-Under `protect`, calls wait until all shards have passed. Otherwise an empty shard would save states
-of the wrong class, and then neither the old nor the new class would fit the whole child.
+Calls wait until all shards have passed. Otherwise an empty shard would save states of the wrong
+class, and then neither the old nor the new class would fit the whole child.
 """
 
 from __future__ import annotations
@@ -126,8 +126,8 @@ class FitWatch:
         self.wake_seconds = None if self._check is None else POLL_SECONDS
         self.refusal = ""
         self.delay = ""
-        if self._config.protect and table.notes.is_finished:
-            self._protect(record)
+        if table.notes.is_finished:
+            self._hold_calls(record)
         if table.has_changes:
             self.wake_seconds = POLL_SECONDS  # a step must follow, to save the record
         is_done = record.cls == self._own and not (record.is_pending or record.warns)
@@ -221,9 +221,9 @@ class FitWatch:
         table = self._copy.table
         table.write(replace(table.notes, fit=record))
 
-    # ------------------------------------------------------------ `protect`
+    # ------------------------------------------------------------ all shards
 
-    def _protect(self, record: FitRecord) -> None:
+    def _hold_calls(self, record: FitRecord) -> None:
         is_confirmed = (
             record.cls == self._own and record.is_confirmed and not record.is_incompatible
         )

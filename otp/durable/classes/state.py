@@ -13,15 +13,16 @@ from typing import Any
 
 import msgspec
 
-from otp.durable.classes.fields import fields_of
+from otp.durable.classes.fields import default_of, fields_of
 from otp.durable.classes.nested import Differences
 from otp.durable.rows import VALUE_BYTES_MAX, Fields, encode, join_state, split_state
+from otp.values.compare import same
 from otp.values.decode import converted
 from otp.values.encode import ValueEncoder
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump, snapshot
 from otp.values.rules import Baseline, invalid_classes
-from otp.values.type_info import has_pydantic_dataclass
+from otp.values.type_info import has_pydantic_dataclass, type_info_of
 
 _decode = msgspec.msgpack.Decoder().decode
 _SIMPLE = frozenset({int, float, str, bool, type(None)})
@@ -87,7 +88,7 @@ class Loaded:
         self._saved, self._is_upgraded = ({}, False) if state is None else _fields_for(cls, state)
         self.object: Any = _object_of(cls, self._saved)
         self._first_values = dict(vars(self.object))
-        self._before = self._snapshots()
+        self._before = self.snapshots()
         self._nested: Differences | None = None
         with_rules = []
         for name, value in self._first_values.items():
@@ -98,7 +99,8 @@ class Loaded:
                     with_rules.append(value)
         self._baseline = Baseline(with_rules) if with_rules else None
 
-    def _snapshots(self) -> dict[str, object]:
+    def snapshots(self) -> dict[str, object]:
+        """Returns something for each field that differs once the field has changed."""
         return {n: snapshot(getattr(self.object, n), hint) for n, hint in self._types.items()}
 
     def _compare(self, name: str, value: Any) -> None:
@@ -131,6 +133,19 @@ class Loaded:
             if cls not in exempt:
                 raise error
 
+    def _may_hide_a_change(self, name: str, value: Any) -> bool:
+        """Under `Any`, "1.50" can become a `Decimal` in place, and keep its bytes."""
+        return type(value) not in _SIMPLE and type_info_of(self._types[name]).has_untyped_parts
+
+    def lost_fields(self, at_deletion: dict[str, object], assigned: Set[str]) -> list[str]:
+        """Returns the fields that were changed after `delete`, unless to their defaults."""
+        return [
+            name
+            for name, now in self.snapshots().items()
+            if (name in assigned or now != at_deletion[name])
+            and now != snapshot(default_of(self._cls, name), self._types[name])
+        ]
+
     def differences(self) -> Differences:
         """Returns how the class differs from the saved state, at all levels."""
         found = self._nested or Differences()
@@ -149,20 +164,23 @@ class Loaded:
             if name[0] != "_" and not isinstance(getattr(cls, name, None), cached_property):
                 text = f"{cls.__name__}.{name} is not a field, so its value would be lost"
                 raise TypeError(f"{text}: annotate it in the class, with a default")
-        after = self._snapshots()
+        after = self.snapshots()
         has_changed = self._is_upgraded or after != self._before
         fields = dict(self._saved)
         for name, now in after.items():
             value = getattr(self.object, name)
             is_written = now != self._before[name] or (has_changed and name not in fields)
             # Another value may have the same bytes, as a tuple has those of a list.
-            if not is_written and value is self._first_values.get(name):
+            looks_unchanged = not is_written and value is self._first_values.get(name)
+            if looks_unchanged and not self._may_hide_a_change(name, value):
                 continue
             try:
                 data = dump(value, self._types[name])
                 if type(value) not in _SIMPLE and has_pydantic_dataclass(self._types[name]):
                     self._check_rules(value, exempt)
             except SerializationError as refusal:
+                if looks_unchanged and same(value, getattr(_object_of(cls, self._saved), name)):
+                    continue  # a value that cannot be saved can still be read
                 raise TypeError(refusal.not_saved(f"{cls.__name__}.{name}")) from None
             if is_written:
                 if self._nested is not None:

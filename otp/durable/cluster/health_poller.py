@@ -167,7 +167,7 @@ class HealthPoller:
 
     def _barred(self, own: object) -> list[int]:
         """Returns the shards whose data does not fit this node's class, or is not checked yet."""
-        if not self._config.protect or not isinstance(own, list):
+        if not isinstance(own, list):
             return []
         return [number for number, one in enumerate(own) if one and not one.fit.is_cleared]
 

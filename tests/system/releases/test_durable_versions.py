@@ -182,10 +182,10 @@ def test_a_restore_says_that_a_node_with_only_needs_a_restart(project, add):
         assert ("restart it without" in done.stderr) == bool(options)
 
 
-def test_a_deploy_can_repair_or_override_a_protected_child(project, add):
+def test_a_deploy_can_repair_or_override_a_class_that_does_not_fit(project, add):
     project.stop()
     project.code(2, order("total"))
-    project.run(orders(protect=True), MODEL)
+    project.run(orders(), MODEL)
     add = project.actor("orders", "7").add
     with pytest.raises(otp.Undecodable):
         add()
@@ -201,7 +201,7 @@ def test_a_deploy_can_repair_or_override_a_protected_child(project, add):
 
 def test_a_child_that_waits_for_its_data_does_not_block_a_deploy(project):
     project.code(1, order("count"))
-    project.run(orders(protect=True), MODEL)
+    project.run(orders(), MODEL)
     project.code(2, order("total"))
     done = project.otp("deploy")
     assert (done.returncode, done.stderr) == (0, "")
@@ -219,7 +219,7 @@ class Bank(otp.Actor):
 """
 
 
-def test_a_deploy_that_strands_calls_warns_and_is_refused_under_protect(project):
+def test_a_deploy_that_strands_calls_is_refused(project):
     bank = {"id": "bank", "start": "shop:Bank", "pool": {"size": 1}}
     project.code(1, order("count") + BILLING.format(""))
     project.run(orders(), bank)
@@ -228,9 +228,8 @@ def test_a_deploy_that_strands_calls_warns_and_is_refused_under_protect(project)
     assert project.otp("deploy", "--dry-run").stderr == ""
     project.code(3, order("count") + BILLING.format(", currency: str"))
     for others, word in (([bank], "currency"), ([], "no child")):
-        project.tree(orders(protect=True), *others)
+        project.tree(orders(), *others)
         done = project.otp("deploy")
         assert (done.returncode, word in done.stderr) == (1, True)
     project.tree(orders(), bank)
-    done = project.otp("deploy")
-    assert (done.returncode, "currency" in done.stderr) == (0, True)
+    assert project.otp("deploy", "--skip-data-check").returncode == 0

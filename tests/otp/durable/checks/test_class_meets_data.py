@@ -27,11 +27,11 @@ class Machine:
         self.upgrades = folder.with_name("upgrades")
         self.node = None
 
-    def start(self, cls, *others, protect=False):
+    def start(self, cls, *others):
         if self.node:
             self.node.stop()
         child = {"env": {"UPGRADES": str(self.upgrades)}}
-        tree = bank(self.folder, cls, *others, child=child, shards=2, protect=protect)
+        tree = bank(self.folder, cls, *others, child=child, shards=2)
         self.node = self._start(tree, preload=(*PRELOAD, Wallet.__module__))
 
     def wallet(self, key="ann-in-debt"):
@@ -61,26 +61,25 @@ def machine(otp_start, folder):
 def test_a_protected_child_runs_nothing_until_its_class_fits(machine):
     machine.wallet().ring()
     bell = otp.ChildSpec("bell", Bell)
-    machine.start(Renamed, bell, protect=True)
+    machine.start(Renamed, bell)
     for key in KEYS:
         with pytest.raises(otp.Undecodable, match="--accept-class"):
             machine.wallet(key).add(1)
     assert not machine.node.status().ok
     assert machine.node.ref(Bell, "bell").ring(0) == 0
-    machine.start(Wallet, bell, protect=True)
+    machine.start(Wallet, bell)
     assert machine.wallet().add(1) == 501
     eventually(lambda: machine.node.ref(Bell, "bell").ring(0), within=WAIT_SECONDS)
     assert not machine.warns()
 
 
 @pytest.mark.long
-def test_a_warning_outlasts_calls_and_restarts_and_so_does_its_override(machine):
+def test_a_refusal_outlasts_restarts_and_so_does_its_override(machine):
     machine.start(Renamed)
-    assert machine.wallet().add(1) == 1
     assert machine.warns()
     check = on(machine.node, "durable", "accounts", "--check", f"{Renamed.__module__}:Renamed")
-    assert "still stands" in check.stderr
-    machine.start(Renamed, protect=True)
+    assert "does not fit" in check.stderr
+    machine.start(Renamed)
     for key in KEYS:
         with pytest.raises(otp.Undecodable):
             machine.wallet(key).add(1)
@@ -88,7 +87,7 @@ def test_a_warning_outlasts_calls_and_restarts_and_so_does_its_override(machine)
     for shard in "01":
         assert [machine.wallet(key).add(0) for key in KEYS] == [0] * len(KEYS)
         machine.node.kill(f"accounts/{shard}")
-    assert machine.wallet().add(1) == 2
+    assert machine.wallet().add(1) == 1
     assert not machine.warns()
 
 
@@ -101,9 +100,12 @@ def test_an_unchanged_class_is_not_checked_again(machine):
 
 
 @pytest.mark.long
-def test_an_upgrade_that_crashes_the_check_leaves_the_other_keys_alone(machine):
+def test_an_upgrade_that_crashes_the_check_crashes_no_shard(machine):
     machine.start(Crashing)
     assert machine.warns()
+    with pytest.raises(otp.Undecodable, match="the check crashed"):
+        machine.wallet("a").add(1)
+    durable(machine.node, "accounts", "--accept-class")
     assert [machine.wallet(key).add(1) for key in KEYS] == [1] * len(KEYS)
     assert not any(row.crashes for row in machine.node.processes())
 
@@ -120,7 +122,7 @@ def test_a_restore_is_checked_but_a_suspicion_only_warns(otp_start, tmp_path, sa
     durable(machine.node, "--backup", tmp_path / "all.zip")
     shutil.unpack_archive(tmp_path / "all.zip", tmp_path)
     machine.folder = tmp_path / "new"
-    machine.start(Wallet, protect=True)
+    machine.start(Wallet)
     if has_record:
         done = on(machine.node, "durable", "--restore", tmp_path / "all.zip")
     else:
@@ -148,7 +150,7 @@ def test_only_nodes_whose_class_fits_run_a_protected_child(otp_start, folder):
         nodes.complete()
         nodes.kill(name)
         nodes.cls = cls
-        nodes.start(name, protect=True)
+        nodes.start(name)
 
     def why_not_ready(name):
         with closing(ControlConnection.of(nodes.running[name].run_dir)) as control:
@@ -170,7 +172,7 @@ def test_only_nodes_whose_class_fits_run_a_protected_child(otp_start, folder):
         with pytest.raises(otp.Undecodable):
             nodes.ref("a", key).add(1)
     nodes.cls = Wallet
-    nodes.start("c", protect=True)
+    nodes.start("c")
     eventually(lambda: nodes.ref("a").add(0), within=WAIT_SECONDS, ignoring=(otp.Undecodable,))
     eventually(lambda: not why_not_ready("c"), within=WAIT_SECONDS)
     restart("c", Renamed)
