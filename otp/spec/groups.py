@@ -3,6 +3,7 @@
 A group is a `one_for_all` or `rest_for_one` supervisor. After a crash, it restarts its members
 together. Updates and requests restart single children, so a member may hold state, such as a
 session, that has died with its sibling. The order of starts shows that, whatever has caused it.
+An update then restarts such a member too, unless it or its sibling has `update: {group: false}`.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Outdated(msgspec.Struct, frozen=True):
     is_earlier: bool
     """True if the member comes before the sibling, which only matters with `one_for_all`."""
     follows: bool
-    """`update.group` asks updates to restart it."""
+    """Updates restart it, since no `update.group` forbids that."""
 
 
 def outdated(root: Running, restarting: Collection[str] = ()) -> Iterator[Outdated]:
@@ -91,7 +92,7 @@ def _outdated_below(
                     process.address,
                     sibling.address,
                     is_earlier=other_place < place,
-                    follows=True in settings and False not in settings,
+                    follows=False not in settings,
                 )
 
 
@@ -121,7 +122,7 @@ def _setting(spec: WireSpec, inherited: bool | None) -> bool | None:
 
 
 def followers(root: Running, restarting: Collection[str]) -> dict[str, str]:
-    """Returns the processes that `update.group` restarts with these children, and with which."""
+    """Returns the processes that an update restarts with these children, and with which."""
     already = set(outdated(root))
     found: dict[str, str] = {}
     while True:
@@ -143,6 +144,14 @@ def as_declared(tree: WireSupervisor) -> Running:
         return Running(spec, address, began, children=children)
 
     return started(tree, "")
+
+
+def has_group(tree: WireSupervisor) -> bool:
+    """Whether any supervisor in this tree is a group."""
+    specs = [tree, *(spec for _, spec, _ in walk(tree))]
+    return any(
+        isinstance(one, WireSupervisor) and one.strategy in GROUP_STRATEGIES for one in specs
+    )
 
 
 def uses_update_group(tree: WireSupervisor) -> bool:

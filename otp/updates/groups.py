@@ -9,21 +9,13 @@ import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from otp.core.paths import is_in_any
 from otp.core.requests import Condition
 from otp.core.tree import UpdateConfig, WireSupervisor, walk
 from otp.spec.diff import Path, is_job
-from otp.spec.groups import (
-    GROUP_STRATEGIES,
-    Outdated,
-    Running,
-    followers,
-    outdated,
-    uses_update_group,
-)
+from otp.spec.groups import GROUP_STRATEGIES, Outdated, Running, followers, outdated
 from otp.spec.replicas import is_replica_group
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
@@ -57,13 +49,12 @@ class GroupKeeper:
         self._replacer = replacer
         self._is_deploy = update.is_deploy_or_rollback
         self._summary = summary
-        self._coming: dict[str, UpdateConfig] = {}
+        self._coming: dict[str, UpdateConfig | None] = {}
 
     def expect(self, tree: WireSupervisor) -> None:
         """Obeys the `update.group` of a deploy's tree, which is only declared at the commit."""
         for address, spec, _ in [("", tree, tree), *walk(tree)]:
-            if spec.update is not None and spec.update.group is not UNSET:
-                self._coming[address] = spec.update
+            self._coming[address] = spec.update
 
     def run(self, steps: Steps[None]) -> Steps[None]:
         """Takes the steps of an update. However they end, restarts or names those left behind."""
@@ -93,7 +84,7 @@ class GroupKeeper:
         except UpdateAborted as error:
             if error.state != "failed":
                 raise
-            cause = "it was restarted because of `update.group`, and the update itself stays"
+            cause = "it was restarted along with its group, and the update itself stays"
             raise UpdateAborted(error, outcome=cause) from None
 
     def restore(self, is_due: IsDue = follows) -> Steps[None]:
@@ -122,9 +113,7 @@ class GroupKeeper:
 
     def make_way(self, address: str, is_due: IsDue = follows) -> Steps[None]:
         """Restarts the members whose turn comes before that of a child which restarts next."""
-        # Members only follow if the new tree or the running one sets `update.group`.
-        if self._coming or uses_update_group(self._supervisors.tree):
-            yield from self._restart_all(self._due(is_due, before=address), can_cancel=True)
+        yield from self._restart_all(self._due(is_due, before=address), can_cancel=True)
 
     def plan(self, restarting: Collection[str], leaving: Collection[str]) -> list[str]:
         """Lists the processes that will restart with these children. Returns their addresses."""
@@ -139,7 +128,7 @@ class GroupKeeper:
 
     def _snapshot(self) -> Running | None:
         root = _snapshot_of(self._supervisors)
-        # The tree has no group, or no deploy brings an `update.group` to apply.
+        # The tree has no group, or no deploy brings a tree.
         if root is None or not self._coming:
             return root
         return _with_updates(root, self._coming)
@@ -255,7 +244,7 @@ def _running_below(supervisor: RunningSupervisor) -> tuple[Running, ...]:
     return tuple(found)
 
 
-def _with_updates(running: Running, updates: Mapping[str, UpdateConfig]) -> Running:
+def _with_updates(running: Running, updates: Mapping[str, UpdateConfig | None]) -> Running:
     spec = replace(running.spec, update=updates.get(running.address, running.spec.update))
     children = tuple(_with_updates(child, updates) for child in running.children)
     return replace(running, spec=spec, children=children)

@@ -17,7 +17,7 @@ from otp.core.protocol.release import NOT_COMPARED
 from otp.core.requests import Condition, DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan
-from otp.spec.groups import as_declared, followers, uses_update_group
+from otp.spec.groups import as_declared, followers, has_group
 from otp.spec.replicas import expanded
 from otp.spec.rules import tree_problem
 from otp.supervisor.calls import Respond, failing
@@ -340,7 +340,7 @@ class UpdateQueue:
         return update
 
     def _followers(self, paths: Sequence[Path]) -> list[Path]:
-        if not uses_update_group(self._supervisors.tree):
+        if not has_group(self._supervisors.tree):
             return []
         root = as_declared(expanded(self._supervisors.tree))
         found = followers(root, {"/".join(path) for path in paths})

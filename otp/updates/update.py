@@ -91,7 +91,7 @@ class Update:
         self.steps: Steps[None]
         """The work to do. The queue sets it, once it has built the parts that use this object."""
         self.followers: Sequence[Path] = ()
-        """The children outside of `paths` that it may restart because of `update.group`."""
+        """The children outside of `paths` that it may restart along with their group."""
         self.first_serial = 0
         """The processes that have started since it began have at least this serial."""
         self.trial = Trial()

@@ -12,6 +12,7 @@ from otp.updates.migrations import MigrationWatch
 from otp.updates.next_step import NextStep
 from otp.updates.update import Update
 from tests.going_back import bad_days, simulated
+from tests.going_back.draws import draw_tree
 from tests.going_back.judge import WayBackLost
 from tests.otp.updates.simulated_node import ignore
 
@@ -45,7 +46,13 @@ def test_a_repair_passes_although_the_old_migration_fails_and_its_group_crashes(
     assert play([882508176])["repairs"]
 
 
-def test_a_way_back_that_waits_in_vain_for_the_outgoing_migration_names_it():
+def test_a_way_back_that_waits_in_vain_for_the_outgoing_migration_names_it(monkeypatch):
+    def draw_without_followers(choices, *, slowness):
+        tree = draw_tree(choices, slowness=slowness)
+        tree.fields["update"] = {"group": False}
+        return tree
+
+    monkeypatch.setattr(simulated, "draw_tree", draw_without_followers)
     story = []
     seen = simulated.play(704130281, tell=story.append)
 

@@ -85,7 +85,7 @@ def lines(
 def _followers(
     new: WireSupervisor, changed: Sequence[DiffLine], is_running: Callable[[str], bool]
 ) -> Iterator[DiffLine]:
-    """The children that only restart because of `update.group`."""
+    """The children that only restart along with their group."""
     restarting = {line.path.partition("/")[2] for line in changed if line.change == "restart"}
     tree = expanded(new)
     found = followers(as_declared(tree), restarting)

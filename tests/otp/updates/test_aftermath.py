@@ -110,9 +110,10 @@ def desk_by_age(node):
     return [process.address for process in by_age if process.address != "web"]
 
 
-def print_shop(broken, strategy="rest_for_one"):
+def print_shop(broken, strategy="rest_for_one", update=None):
     mail = WireSupervisor("mail", (actor("sender"),))
-    desk = WireSupervisor("desk", (actor("printer"), actor("clerk"), mail), strategy=strategy)
+    members = (actor("printer"), actor("clerk"), mail)
+    desk = WireSupervisor("desk", members, strategy=strategy, update=update)
     node = SimulatedNode(tree(desk, actor("web")))
     node.spawner.is_broken = lambda one: (one.spec.id, one.release.name) == (broken, "v2")
     return node
@@ -150,7 +151,7 @@ def test_a_crash_during_an_undo_leaves_a_group_in_order(child):
 
 
 def test_an_undo_names_the_children_of_a_group_that_it_leaves_running():
-    node = print_shop("printer")
+    node = print_shop("printer", update=UpdateConfig(group=False))
     unreached = node.processes[1:]
     info = node.run(requests.Deploy("deploy"))
     assert all(process in node.processes for process in unreached)

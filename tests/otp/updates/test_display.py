@@ -7,7 +7,7 @@ import pytest
 
 import otp.updates
 from otp.core import requests
-from otp.core.tree import WireSupervisor
+from otp.core.tree import UpdateConfig, WireSupervisor
 from tests.otp.updates.simulated_node import CRASH
 from tests.otp.updates.test_crash_loops import TRIAL_SECONDS, Shop, program
 
@@ -57,7 +57,9 @@ def test_no_decision_reads_the_display():
 
 
 def test_a_trial_that_begins_again_is_shown_as_a_trial():
-    node = Shop(WireSupervisor("shop", (program("db"), program("web")), strategy="one_for_all"))
+    children = (program("db"), program("web"))
+    alone = UpdateConfig(group=False)
+    node = Shop(WireSupervisor("shop", children, strategy="one_for_all", update=alone))
     node.updates.begin(requests.Update("x", restart=(("web",),), rolling=True))
     node.go_on_until(lambda: node.info.phase == "on trial")
 

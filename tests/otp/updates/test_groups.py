@@ -1,4 +1,4 @@
-"""Updates name the members of a group that they leave behind, or restart them by request."""
+"""Updates restart the members of a group, or name those that `group: false` leaves behind."""
 
 import itertools
 import pickle
@@ -19,6 +19,7 @@ from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
 from tests.otp.updates.test_sequences import actor
 
 GROUP = UpdateConfig(group=True)
+ALONE = UpdateConfig(group=False)
 STRATEGIES = ["rest_for_one", "one_for_all"]
 DESK = ["ledger", "printer", "outside", "clerk"]
 
@@ -80,8 +81,8 @@ KINDS = ["restart", "rolling", "new code", "reload", "reload with code", "deploy
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_update_names_the_members_that_it_leaves_behind_until_they_restart(kind):
-    node = SimulatedNode(desk())
-    request = request_for(kind, node, desk("2"))
+    node = SimulatedNode(desk(update=ALONE))
+    request = request_for(kind, node, desk("2", update=ALONE))
     others = [process for process in node.processes if process.address != "printer"]
     info = node.run(request)
     assert info.state == "done"
@@ -96,9 +97,9 @@ def test_an_update_names_the_members_that_it_leaves_behind_until_they_restart(ki
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("strategy", STRATEGIES)
-def test_with_the_field_an_update_restarts_each_member_once_and_in_order(kind, strategy):
-    node = SimulatedNode(desk(strategy=strategy, update=GROUP))
-    request = request_for(kind, node, desk("2", strategy=strategy, update=GROUP))
+def test_an_update_restarts_each_member_once_and_in_order(kind, strategy):
+    node = SimulatedNode(desk(strategy=strategy))
+    request = request_for(kind, node, desk("2", strategy=strategy))
     first = node.supervisors.next_serial
     info = node.run(request)
     assert info.state == "done"
@@ -111,12 +112,12 @@ def test_with_the_field_an_update_restarts_each_member_once_and_in_order(kind, s
 
 @pytest.mark.parametrize("kind", ["new code", "reload", "deploy"])
 @pytest.mark.parametrize("strategy", STRATEGIES)
-def test_with_the_field_an_undo_leaves_the_group_in_order(kind, strategy):
-    node = SimulatedNode(desk(strategy=strategy, update=GROUP))
+def test_an_undo_leaves_the_group_in_order(kind, strategy):
+    node = SimulatedNode(desk(strategy=strategy))
     node.spawner.is_broken = lambda one: (
         one.spec.id == "printer" and (one.spec.env["VERSION"] == "2" or one.release.name == "v2")
     )
-    info = node.run(request_for(kind, node, desk("2", strategy=strategy, update=GROUP)))
+    info = node.run(request_for(kind, node, desk("2", strategy=strategy)))
     assert info.state == "failed"
     assert info.child == "shop/printer"
     assert by_age(node) == DESK
@@ -124,14 +125,14 @@ def test_with_the_field_an_undo_leaves_the_group_in_order(kind, strategy):
 
 
 def test_a_member_that_does_not_start_beside_the_new_printer_undoes_the_deploy():
-    node = SimulatedNode(desk(update=GROUP))
+    node = SimulatedNode(desk())
 
     def is_broken(process):
         printer = node.supervisors.child("printer").process
         return process.spec.id == "clerk" and printer.spec.env["VERSION"] == "2"
 
     node.spawner.is_broken = is_broken
-    info = node.run(request_for("deploy", node, desk("2", update=GROUP)))
+    info = node.run(request_for("deploy", node, desk("2")))
     node.settle()
     assert info.state == "failed"
     assert not info.deploy.committed
@@ -139,9 +140,9 @@ def test_a_member_that_does_not_start_beside_the_new_printer_undoes_the_deploy()
 
 
 def test_a_deploy_hands_over_the_state_of_a_member_but_a_restart_does_not():
-    node = SimulatedNode(desk(update=GROUP))
+    node = SimulatedNode(desk())
     clerk = node.supervisors.child("clerk").process
-    node.run(request_for("deploy", node, desk("2", update=GROUP)))
+    node.run(request_for("deploy", node, desk("2")))
     assert clerk.last_order.hands_over
     clerk = node.supervisors.child("clerk").process
     restart(node, "printer")
@@ -150,14 +151,14 @@ def test_a_deploy_hands_over_the_state_of_a_member_but_a_restart_does_not():
 
 
 def test_a_deploy_of_new_code_names_the_program_outside_the_release():
-    node = SimulatedNode(desk())
+    node = SimulatedNode(desk(update=ALONE))
     assert named(node.run(requests.Deploy("deploy"))) == ["outside"]
     assert noted(node) == ["outside"]
     assert named(restart(node, "clerk")) == []  # it has not caused that
 
 
 def test_one_for_all_also_names_earlier_members():
-    node = SimulatedNode(shop(actor("a"), actor("b"), strategy="one_for_all"))
+    node = SimulatedNode(shop(actor("a"), actor("b"), strategy="one_for_all", update=ALONE))
     assert named(node.run(requests.Deploy("deploy"))) == []
     info = restart(node, "b")
     assert named(info) == ["a"]
@@ -168,7 +169,12 @@ def test_one_for_all_also_names_earlier_members():
 
 @pytest.mark.parametrize(
     ("printer", "clerk", "left"),
-    [(GROUP, None, []), (None, GROUP, []), (GROUP, UpdateConfig(group=False), ["clerk"])],
+    [
+        (GROUP, None, []),
+        (ALONE, None, ["clerk"]),
+        (None, ALONE, ["clerk"]),
+        (GROUP, ALONE, ["clerk"]),
+    ],
 )
 def test_a_child_may_set_the_field_itself(printer, clerk, left):
     node = SimulatedNode(shop(actor("printer", update=printer), actor("clerk", update=clerk)))
@@ -219,7 +225,7 @@ def test_ordinary_supervision_leaves_no_note(strategy):
 
 
 def test_replicas_and_keys_share_a_note_and_jobs_get_none():
-    node = mixed()
+    node = mixed(update=ALONE)
     expected = ["copies", "inner/a", "inner/b", "keys", "clerk"]
     assert named(restart(node, "printer")) == expected
     node.supervisors.request("/", requests.StopChild("clerk"), ignore)
@@ -227,8 +233,8 @@ def test_replicas_and_keys_share_a_note_and_jobs_get_none():
     assert noted(node) == expected[:-1]
 
 
-def test_with_the_field_replicas_and_keys_follow_but_jobs_and_stopped_children_do_not():
-    node = mixed(update=GROUP)
+def test_replicas_and_keys_follow_but_jobs_and_stopped_children_do_not():
+    node = mixed()
     node.supervisors.request("/", requests.StopChild("clerk"), ignore)
     node.settle()
     before = node.processes
@@ -238,7 +244,7 @@ def test_with_the_field_replicas_and_keys_follow_but_jobs_and_stopped_children_d
 
 
 def test_only_the_restart_of_a_whole_supervisor_counts():
-    node = mixed()
+    node = mixed(update=ALONE)
     assert named(restart(node, "inner/a", "copies/0", "job", "clerk")) == []
     assert named(restart(node, "inner")) == ["keys", "clerk"]
 
@@ -267,7 +273,7 @@ def test_the_status_is_silent_while_a_deploy_works_through_a_group():
 
 
 def test_an_update_of_a_member_waits_for_one_that_may_restart_it():
-    node = SimulatedNode(desk(update=GROUP))
+    node = SimulatedNode(desk())
     node.updates.begin(requests.Update("first", restart=(("printer",),)))
     node.updates.begin(requests.Update("second", restart=(("clerk",),)))
     assert node.info.state == "waiting"
@@ -278,10 +284,10 @@ def test_an_update_of_a_member_waits_for_one_that_may_restart_it():
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("kind", ["restart", "reload", "deploy"])
 @pytest.mark.parametrize("child", DESK)
-def test_with_the_field_a_crash_at_any_time_leaves_the_group_in_order(strategy, kind, child):
+def test_a_crash_at_any_time_leaves_the_group_in_order(strategy, kind, child):
     for events in itertools.count():
-        node = SimulatedNode(desk(strategy=strategy, update=GROUP))
-        node.updates.begin(request_for(kind, node, desk("2", strategy=strategy, update=GROUP)))
+        node = SimulatedNode(desk(strategy=strategy))
+        node.updates.begin(request_for(kind, node, desk("2", strategy=strategy)))
         if not node.advance(events):
             break
         if process := node.supervisors.child(child).process:
@@ -292,8 +298,8 @@ def test_with_the_field_a_crash_at_any_time_leaves_the_group_in_order(strategy, 
     assert events > 5
 
 
-def test_the_deploy_that_brings_the_field_obeys_it_and_so_do_its_undo_and_its_rollback():
-    node = SimulatedNode(desk())
+def test_the_deploy_that_brings_the_field_obeys_it_and_so_does_its_undo():
+    node = SimulatedNode(desk(update=ALONE))
     node.releases.on_disk = "v1"
     node.spawner.is_broken = lambda process: process.spec.env.get("VERSION") == "broken"
     assert node.run(requests.Deploy("bad", tree=desk("broken", update=GROUP))).state == "failed"
@@ -303,11 +309,18 @@ def test_the_deploy_that_brings_the_field_obeys_it_and_so_do_its_undo_and_its_ro
     assert {row.action for row in info.deploy.children} == {"replace"}
     assert by_age(node) == DESK
 
-    assert node.run(requests.Rollback("back")).state == "done"
+
+def test_the_deploy_that_removes_the_field_follows_the_strategy():
+    node = SimulatedNode(desk(update=ALONE))
+    node.releases.on_disk = "v1"
+
+    info = node.run(requests.Deploy("deploy", tree=desk("2")))
+
+    assert info.state == "done"
     assert by_age(node) == DESK
 
 
-@pytest.mark.parametrize("before", [None, GROUP])
+@pytest.mark.parametrize("before", [None, ALONE])
 def test_a_dry_run_and_a_diff_list_the_members_that_would_follow(before):
     old = desk(update=before)
     new = desk("2", update=GROUP)

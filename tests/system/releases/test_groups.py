@@ -52,8 +52,8 @@ def test_a_deploy_of_the_printer_names_the_clerk_or_replaces_it(project):
         assert info.state == "done", info.problem
         return [one.path for one in project.node.control.ask(GetConditions()).found]
 
-    assert deploy("A3") == ["shop/clerk"]
+    assert deploy("A3", group=False) == ["shop/clerk"]
     assert clerk.order() == [False, 1]
 
-    assert deploy("A5", group=True) == []
+    assert deploy("A5") == []
     assert clerk.order() == [True, 2]
