@@ -1,8 +1,8 @@
 """Carries the call of a decorated method, so that the decorator gets it as the caller wrote it.
 
 Arguments travel by name, as in every call: pools, request digests and older nodes rely on that.
-A note lists those that were keywords, and the actor passes the others by position. The exception
-is a decorator that reads only keywords: it would overlook those, so it gets them by name.
+A note lists those that were keywords, and the actor passes the others by position. A decorator
+that checks only keywords would overlook those, so the caller refuses such a call.
 
 A decorator may also supply or consume arguments, and we cannot always tell which. If the
 positional arguments do not fill the remaining parameters, they are numbered instead of named. The
@@ -115,11 +115,27 @@ class Decorated:
     def overlooked(self) -> list[str]:
         """The parameters that a decorator looks up in `kwargs`, but may get by position."""
         wrapping = self._wrapping
-        have_names = not self._args and set(self._positional) <= set(self._by_keyword)
-        if wrapping.reads_only_keywords and have_names and not self._dispatches:
-            return []
         names = self._positional if wrapping.filled is None else wrapping.filled
         return [name for name in names if name in wrapping.looked_up]
+
+    @property
+    def refused_by_position(self) -> list[str]:
+        """The parameters that a caller must not pass by position."""
+        return self._hidden(self._by_name(tuple(self._positional), {}))
+
+    def _by_name(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        """Returns the positional arguments by name, if the decorators read only keywords.
+
+        The result is empty if they also read `args`, or if an argument cannot be named.
+        """
+        if not self._wrapping.reads_only_keywords or self._dispatches:
+            return {}
+        named = dict(zip(self._positional, args, strict=False))
+        are_free = all(name in self._by_keyword and name not in kwargs for name in named)
+        return named if are_free and len(named) == len(args) else {}
+
+    def _hidden(self, named: dict[str, Any]) -> list[str]:
+        return [name for name in named if name in self._wrapping.needed_by_name]
 
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments to send. Raises TypeError if the call is certainly wrong."""
@@ -127,6 +143,13 @@ class Decorated:
             if _mismatch(self._inner, args, kwargs):
                 raise TypeError(problem)
             return self._inner.bind(*args, **kwargs).arguments  # the actor finds a form that fits
+        if hidden := self._hidden(self._by_name(args, kwargs)):
+            keywords = ", ".join(f"{name}=..." for name in hidden)
+            raise TypeError(
+                f"pass {keywords} by keyword: a decorator reads kwargs, "
+                "and would miss an argument that is passed by position"
+            )
+
         filled = self._wrapping.filled
         packed = dict(zip(filled or (), args, strict=False))
         is_twice = any(name in packed and name in self._by_keyword for name in kwargs)
@@ -181,11 +204,10 @@ class Decorated:
     def unpack(self, arguments: WrittenArguments, usual: Call | None) -> Call:
         """Returns the call of the wrapper. `usual` is the form that a plain method would get."""
         args, kwargs = self._as_sent(arguments, usual)
-        if self._wrapping.reads_only_keywords and not self._dispatches:
-            named = dict(zip(self._positional, args, strict=False))
-            are_free = all(name in self._by_keyword and name not in kwargs for name in named)
-            if are_free and len(named) == len(args):
-                return (), named | kwargs
+        named = self._by_name(args, kwargs)
+        # Older callers do not refuse a call that hides an argument, and may have saved one.
+        if named and (arguments.keywords is None or self._hidden(named)):
+            return (), named | kwargs
         return args, kwargs
 
     def _as_sent(self, arguments: WrittenArguments, usual: Call | None) -> Call:

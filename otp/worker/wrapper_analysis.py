@@ -17,6 +17,7 @@ from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from otp.worker.decorator_libraries import RETRY_PARAMETER, closure_of, only_retries, wrapt_function
+from otp.worker.keyword_uses import EVERY_NAME, KeywordUses
 
 CACHE = type(cache(len))
 _NOISE = frozenset({"PUSH_NULL", "EXTENDED_ARG", "NOP"})
@@ -48,6 +49,8 @@ class Wrapping(NamedTuple):
     the function. None: they may supply or consume any argument."""
     looked_up: frozenset[str]
     """The names that a decorator reads from `kwargs`, without trying `args` too."""
+    needed_by_name: frozenset[str]
+    """The positional parameters that a decorator may check in `kwargs`. See `keyword_uses`."""
 
 
 def wrapping_of(
@@ -65,6 +68,7 @@ def wrapping_of(
     keeps_arguments = True
     options: set[str] = set()
     looked_up: set[str] = set()
+    needed_by_name: set[str] = set()
     for layer in reversed(layers):
         if type(layer) is FunctionType:
             wrapper = _Wrapper(layer, is_static)
@@ -89,6 +93,7 @@ def wrapping_of(
             keeps_arguments &= wrapper.keeps_arguments(positional)
             options |= wrapper.options()
             looked_up |= wrapper.looked_up()
+            needed_by_name |= wrapper.needed_by_name(positional)
         else:
             ignores_positions = False
             keeps_arguments = False
@@ -99,6 +104,7 @@ def wrapping_of(
         reads_keywords and ignores_positions,
         frozenset(options.difference(names)) if keeps_arguments else None,
         frozenset(looked_up),
+        frozenset(needed_by_name),
     )
 
 
@@ -129,6 +135,8 @@ class _Wrapper:
             named = []
         else:
             wrapped = {name for name in cells if cells[name] is function.__wrapped__}
+        self._wrapped = wrapped
+        self._globals = function.__globals__
         self._own = named[0 if is_static else 1 : self._leading]
         self._receiver = named[code.co_posonlyargcount : self._leading - len(self._own)]
         self._keyword_only = named[self._leading :]
@@ -258,6 +266,17 @@ class _Wrapper:
                 elif key.opname == "LOAD_DEREF" and type(self._cells.get(key.argval)) is str:
                     names.add(self._cells[key.argval])  # as in `@limit("amount")`
         return names
+
+    def needed_by_name(self, positional: list[str]) -> set[str]:
+        """Returns the parameters that the wrapper may check, but sees only as keywords."""
+        names = set(self._keyword_only)
+        if self._args is None:
+            names.add(EVERY_NAME)
+        elif self._kwargs is not None:
+            values = self._globals | self._cells
+            names |= KeywordUses(self._steps, self._kwargs, self._wrapped, values).needed()
+        others = positional[len(self._own) :]
+        return {name for name in others if name in names or EVERY_NAME in names}
 
     def _popped(self, load: int) -> str | None:
         """Returns the name if this instruction begins `kwargs.pop("name")`."""

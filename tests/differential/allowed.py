@@ -17,6 +17,7 @@ TYPE_ERROR = raised(TypeError())
 UNDECODABLE = Outcome("error", "Undecodable")
 
 WITHOUT_RULE = {
+    "a decorator that checks `kwargs` and only forwards `args`": "see test_keyword_uses.py",
     "exceptions": "the generated ones have only plain details, which must all arrive",
     "blocking or awaiting": "`observe` awaits whatever is awaitable",
     "the start of a stream": "`observe` takes the call and the first read as one step",
@@ -142,11 +143,6 @@ RULES = (
         adjust=_throw_in_caller,
     ),
     Rule("a generator's return value", lambda case: case.streams, adjust=_discard_return_value),
-    Rule(
-        "a decorator that reads `kwargs` and only forwards `args`",
-        lambda case: case.decorator == "reads_keywords",
-        like={"decorator": "reads_all_by_name"},
-    ),
     Rule(
         "a decorator that collects a generator's items in a list",
         lambda case: case.streams and case.decorator == "collects" and not case.is_async,

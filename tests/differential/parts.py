@@ -113,20 +113,6 @@ def reads_keywords(function):
     return wrapper
 
 
-def reads_all_by_name(function):
-    """Behaves in a direct call as `reads_keywords` does through a handle."""
-    parameters = list(inspect.signature(function).parameters.values())[1:]
-
-    @functools.wraps(function)
-    def wrapper(self, *args, **kwargs):
-        names = {p.name for p in parameters[: len(args)] if p.kind == p.POSITIONAL_OR_KEYWORD}
-        moved = names if len(names - kwargs.keys()) == len(args) else ()
-        self.log.append(f"keywords {sorted([*moved, *kwargs])}")
-        return function(self, *args, **kwargs)
-
-    return wrapper
-
-
 def supplies_session(function):
     @functools.wraps(function)
     def wrapper(self, *args, **kwargs):

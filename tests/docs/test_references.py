@@ -263,7 +263,8 @@ def test_variables_are_found_however_they_are_used() -> None:
 def test_every_variable_is_in_a_page_or_internal(package: str, folder: str) -> None:
     """The importers are left out: their variables belong to the tools whose files they convert."""
     files = [file for file in (ROOT / package).rglob("*.py") if file.parent.name != "importers"]
-    files = [file for file in files if file.name != "wrapper_analysis.py"]  # it names opcodes
+    name_opcodes = ("wrapper_analysis.py", "keyword_uses.py")
+    files = [file for file in files if file.name not in name_opcodes]
     codes = [file.read_text(encoding="utf-8") for file in files]
     used = set().union(*(variables_in(code) for code in codes if MAY_USE_VARIABLES.search(code)))
     documented = first_cells(page(f"{folder}/environment.md"))

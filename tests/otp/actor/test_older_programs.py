@@ -164,11 +164,17 @@ def shop_with(*decorators):
         ([calls_self_show], "sold"),
     ],
 )
-def test_a_decorator_finds_an_argument_by_name_unless_another_reads_args(decorators, answer):
+def test_a_checked_argument_must_be_named_unless_a_decorator_reads_args(decorators, answer):
     shop = shop_with(*decorators)
     method = methods_of(shop)["sell"]
-    assert method.run(shop(), method.bind(("Tosca", 5), {})) == answer
-    assert method.run(shop(), method.bind(("Tosca", 4), {})) == "sold"
+    if answer == "sold":
+        assert method.run(shop(), method.bind(("Tosca", 5), {})) == "sold"
+        return
+
+    with pytest.raises(TypeError, match=r"Shop.sell\(\): pass count=\.\.\. by keyword"):
+        method.bind(("Tosca", 5), {})
+    assert method.run(shop(), method.bind(("Tosca",), {"count": 5})) == "too many"
+    assert method.run(shop(), method.bind(("Tosca",), {"count": 4})) == "sold"
 
 
 @pytest.mark.parametrize("note", [None, []], ids=["0.2.0", "0.3.0"])
@@ -213,9 +219,11 @@ class Kiosk(otp.Actor):
 
 def test_the_check_warns_of_a_decorator_that_can_miss_its_argument():
     tree = otp.Supervisor("town", children=[otp.ChildSpec("kiosk", Kiosk)])
-    first, second = sorted(map(str, class_warnings(tree)))
-    assert "Kiosk.bypassed() looks up 'count'" in first
-    assert "Kiosk.unnamed() looks up 'count'" in second
+    bypassed, forwarded, retried, unnamed = sorted(map(str, class_warnings(tree)))
+    assert "Kiosk.bypassed() looks up 'count'" in bypassed
+    assert "Kiosk.forwarded() may check 'count' in kwargs, so a call that" in forwarded
+    assert "Kiosk.retried() may check 'count'" in retried
+    assert "Kiosk.unnamed() looks up 'count'" in unnamed
 
 
 def later_sell(decorator):
@@ -241,7 +249,7 @@ def test_a_deferred_call_may_rely_on_its_decorator():
     assert later_sell(declares_option)("Tosca", 1, urgent=True) is None
     assert later_sell(pops_option)("Tosca", 1, urgent=True) is None
     assert later_sell(keeps_keywords_back)("Tosca", 1, urgent=True) is None
-    assert later_sell(supplies_count)("Tosca") is None
+    assert later_sell(supplies_count)(show="Tosca") is None
 
 
 class Declares:
