@@ -139,7 +139,7 @@ class Worker(otp.GenServer):
 
 
 # If the queue crashes, its supervisor also restarts the workers (rest_for_one), so that they report
-# to the new queue. Each failing job costs three restarts, so `max_restarts` is above the default.
+# to the new queue. Each failing job costs three restarts, so `max_restarts` must allow for many.
 tree = otp.Supervisor(
     "root",
     strategy="rest_for_one",

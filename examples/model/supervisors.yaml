@@ -1,7 +1,6 @@
 # Download the weights, then type `otp run` in this folder. See docs/otp/libraries.md#serve-a-model.
 id: model
 node: {name: model, release: .}
-production: true
 children:
   - {id: embedder, start: "embedder:Embedder", pool: {size: 2, queue_max: 64}}
   - id: web

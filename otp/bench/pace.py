@@ -16,7 +16,7 @@ from otp.bench.plan import Plan, parent_of, short
 from otp.core.paths import is_in_any
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.tree import WireChild, WireSupervisor
-from otp.supervisor.strategy import STRATEGIES
+from otp.supervisor.strategy import STRATEGIES, retry_backoff
 
 MARGIN_SECONDS = 0.05
 """Added to each wait, since a supervisor reads another clock, at a slightly different moment."""
@@ -122,6 +122,8 @@ class Pace:
         place = self._places[path]
         assert isinstance(place.spec, WireChild), "only processes are killed"
         backoff = place.spec.backoff or place.parent.backoff
+        if backoff is None and place.parent.retries and not place.spec.essential:
+            backoff = retry_backoff(place.spec)
         if backoff is None or path not in self._has_crashed:
             return 0.0, ""
         seconds = float(backoff.stable_after)

@@ -10,6 +10,7 @@ import msgspec
 from otp.client.projects.production_logs import default_folder, writes_files
 from otp.core.tree import Backoff
 from otp.spec.production import backoff_text
+from otp.spec.restart_limit import RestartLimit
 from otp.spec.tree import LogOptions, NodeOptions, ProductionRoot, supervisors
 
 _MEGABYTE = 1024 * 1024
@@ -58,9 +59,8 @@ class Settings(msgspec.Struct, frozen=True):
         found = {}
         for path, spec in supervisors(tree):
             backoff = spec.backoff if isinstance(spec.backoff, Backoff) else None
-            found[path] = Restarts(
-                spec.max_restarts, float(spec.max_seconds), backoff, spec.give_up
-            )
+            limit = RestartLimit.of(spec)
+            found[path] = Restarts(limit.max_restarts, limit.max_seconds, backoff, limit.give_up)
         options = tree.node or NodeOptions()
         logs = options.logs or LogOptions()
         folder = logs.dir or default_folder(tree.id, options, file, os.environ)

@@ -37,7 +37,6 @@ from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value
 from otp.spec import environment
-from otp.spec.nesting import has_default_limits
 from otp.spec.tree import ChildSpec, NodeOptions, ProductionRoot, Supervisor, inherited, paths
 from otp.supervisor.state_file import state_folder
 
@@ -68,7 +67,6 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
     programs: list[str]
     used_paths: tuple[str, ...]
     stop_seconds: float
-    has_default_limits: bool = False
     has_default_log_folder: bool = False
 
     @classmethod
@@ -82,7 +80,6 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
             programs=list(dict.fromkeys(programs(tree))),
             used_paths=tuple(used_paths(tree)),
             stop_seconds=stop_seconds(tree),
-            has_default_limits=has_default_limits(tree),
             has_default_log_folder=isinstance(tree, ProductionRoot) and needs_default_folder(logs),
         )
 
@@ -342,12 +339,6 @@ def _install(arguments: argparse.Namespace) -> None:
     if volumes := ", ".join(service.required_volumes()):
         advice = "if the tree can run without one, add --optional-volume FOLDER"
         complain(OK, f"otp: the service only starts with these volumes: {volumes}; {advice}")
-    if tree.has_default_limits:
-        advice = f"add `production: true` at the root of {arguments.file}"
-        if not os.path.isfile(arguments.file):
-            advice = "raise `max_restarts`, or use `otp.load` on a file with `production: true`"
-        risk = "with the default limits, two quick crashes of a child also stop its siblings"
-        add_notes(arguments, f"{risk}: {advice}")
     # Adding `StateDirectory=` instead would hide any state that the node already has.
     if user and tree.has_default_log_folder and not _can_keep_logs(account, from_file):
         risk = f"{user} seems to have no writable home for the logs, so the service would not start"

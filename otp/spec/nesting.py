@@ -6,16 +6,8 @@ from collections.abc import Iterator
 
 from otp.core.errors import Problem
 from otp.spec import production
+from otp.spec.restart_limit import RestartLimit, keeps_retrying, stated_fields
 from otp.spec.tree import ProductionRoot, Spec, Supervisor, give_up_seconds, supervisors
-
-_DEFAULT = Supervisor("default")
-
-
-def has_default_limits(tree: Supervisor) -> bool:
-    """Whether two quick crashes end a supervisor, which `production: true` would prevent."""
-    return not isinstance(tree, ProductionRoot) and any(
-        spec.give_up == "exit" and _allows_one_restart(spec) for _, spec in supervisors(tree)
-    )
 
 
 def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
@@ -25,7 +17,8 @@ def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
         if not _allows_one_restart(spec):
             continue
         wait = give_up_seconds(spec.give_up) or 0.0
-        if wait > float(spec.max_seconds):  # a shorter one is as good as a backoff
+        seconds = RestartLimit.of(spec).max_seconds
+        if wait > seconds:  # a shorter one is as good as a backoff
             effect = f"keeps a child down for {wait:g} s"
         elif spec.backoff is not None and not wait:
             effect = "stops all its children, despite `backoff`"
@@ -33,14 +26,14 @@ def forgotten_limits(tree: Supervisor) -> Iterator[Problem]:
             effect = "stops all its children"
         else:
             continue
-        cause = f"`max_restarts` is 1, so a second crash within {spec.max_seconds:g} s"
+        cause = f"`max_restarts` is 1, so a second crash within {seconds:g} s"
         yield Problem(f"{cause} {effect}: {_remedy(spec, has_line=has_line)}", path=path)
 
 
 def _allows_one_restart(spec: Supervisor) -> bool:
-    """Whether OTP's limit applies to a child. Only a permanent supervisor is meant to stay up."""
+    """Whether `give_up` implies OTP's limit. Only a permanent supervisor is meant to stay up."""
     return (
-        (spec.max_restarts, spec.max_seconds) == (_DEFAULT.max_restarts, _DEFAULT.max_seconds)
+        stated_fields(spec) == ["give_up"]
         and spec.restart == "permanent"
         and any(map(_can_use_up_limit, spec.children))
     )
@@ -50,14 +43,14 @@ def _can_use_up_limit(child: Spec) -> bool:
     if child.restart not in ("permanent", "transient"):
         return False
     if isinstance(child, Supervisor):
-        return child.give_up == "exit"
+        return not (keeps_retrying(child) or give_up_seconds(child.give_up))
     if child.schedule:
         return child.restart == "transient"
     return not (child.pool or child.per_key or child.durable)
 
 
 def unprotected_supervisors(tree: Supervisor) -> Iterator[Problem]:
-    """Yields each `one_for_one` supervisor with neither field, below one that has any of them."""
+    """Yields each limited `one_for_one` supervisor with neither field, below one that has any."""
     # With `production: true`, such a supervisor has opted out.
     if not isinstance(tree, ProductionRoot):
         yield from _below(tree, tree.id, "", [])
@@ -90,6 +83,8 @@ def _fields_of(supervisor: Supervisor) -> list[str]:
 
 
 def _needs(supervisor: Supervisor, fields: list[str]) -> bool:
+    if not stated_fields(supervisor):
+        return False
     # With another strategy, the children are meant to fail together.
     if supervisor.strategy != "one_for_one" or _fields_of(supervisor):
         return False
@@ -112,15 +107,14 @@ def _effect(source: str, fields: list[str]) -> str:
 def _remedy(spec: Supervisor, *, has_line: bool = False) -> str:
     """Names all fields that the supervisor lacks, with the values of `production: true`."""
     fields = {
-        name: value
-        for name, value in production.LIMITS.items()
-        if getattr(spec, name) == getattr(_DEFAULT, name)
+        name: value for name, value in production.LIMITS.items() if getattr(spec, name) is None
     }
     if spec.backoff is None:
         fields["backoff"] = production.backoff_text(production.BACKOFF)
-    if spec.give_up == "exit" and not has_line and not production.must_exit(spec):
+    if not (give_up_seconds(spec.give_up) or has_line or production.must_exit(spec)):
         fields["give_up"] = production.GIVE_UP
     listed = ", ".join(f"`{name}: {value}`" for name, value in fields.items())
     if has_line:
         return f"set {listed} here, or remove `give_up`, which turns off the production defaults"
-    return f"set {listed} here, or use `production: true` at the file's root and no `give_up` here"
+    stated = " and ".join(f"`{name}`" for name in stated_fields(spec))
+    return f"set {listed} here, or remove {stated}, so that a failing child is retried with pauses"

@@ -44,18 +44,18 @@ def backoff_text(backoff: Backoff) -> str:
 
 
 def _supervisor(spec: Supervisor, written: dict[str, Any]) -> Supervisor:
-    gets_defaults = spec.restart == "permanent" and "give_up" not in written
+    gets_defaults = spec.restart == "permanent" and spec.give_up is None
     fields = asdict(spec)
     fields["children"] = [
         _child(child, its_yaml, gets_defaults=gets_defaults)
         for child, its_yaml in zip(spec.children, written.get("children") or (), strict=True)
     ]
     if gets_defaults:
-        fields |= _unwritten({**LIMITS, "backoff": BACKOFF}, written)
+        fields |= {name: value for name, value in LIMITS.items() if fields[name] is None}
+        fields |= _unwritten({"backoff": BACKOFF}, written)
         if isinstance(spec.backoff, Backoff):
             fields["backoff"] = _completed(spec.backoff, written["backoff"])
-        if not must_exit(spec):
-            fields["give_up"] = GIVE_UP
+        fields["give_up"] = "exit" if must_exit(spec) else GIVE_UP
     return Supervisor(**fields)
 
 

@@ -12,7 +12,8 @@ If `replicas` changes, only the new ones start. The others have the old OTP_REPL
 next restart.
 
 The replicas have a supervisor of their own. It has the `max_restarts`, `max_seconds` and `give_up`
-of the supervisor above, which restarts the whole group after it has given up.
+of the supervisor above, which restarts the whole group after it has given up. If that one states
+no limit, each replica is retried on its own.
 
 A pool (`pool: {size: N}`, `otp.Pool`) has replicas, too, and the mailroom gives each call to a free
 one. Its supervisor never gives up, since one bad request must not stop the others.
@@ -87,6 +88,9 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
         production=parent.production,
     )
     if child.pool is None:
+        # A process that loaded 0.9.0 before an upgrade on disk lacks the field. Delete in 0.13.0.
+        if getattr(parent, "retries", False) and not (child.essential or child.singleton):
+            return msgspec.structs.replace(supervisor, retries=True)
         return supervisor
     return msgspec.structs.replace(
         supervisor,

@@ -13,7 +13,6 @@ from otp.core.phrases import GAVE_UP
 from otp.core.requests import Condition
 from otp.core.states import LOOP_SECONDS, RECYCLE_ADVICE
 from otp.core.text import one_line
-from otp.core.tree import WireSupervisor, walk
 
 SERIES_MAX = 10_000
 """A pool may give each child a new path, so only this many of the latest series are kept."""
@@ -194,16 +193,3 @@ class RestartHistory:
             if all(one.reason == str(NORMAL) for one in exits[-needed:]):
                 text += RECYCLE_ADVICE
             yield Condition("frequent_restarts", text, path, since=first.at)
-
-
-def advice_on_giving_up(root: WireSupervisor) -> str:
-    """Returns the end of the message of a root that has given up, or "" if there is no advice."""
-    # `spec.production.must_exit` asks this of a declared tree. A node has only the encoded one.
-    must_exit = any(spec.essential or spec.significant for _, spec, _ in walk(root))
-    has_own_limit = root.max_restarts != WireSupervisor(root.id).max_restarts
-    if root.production or (must_exit and has_own_limit):
-        return ""
-    return (
-        "; to allow more restarts, add `production: true` at the top of the tree, "
-        "and remove any `give_up: exit`"
-    )

@@ -287,7 +287,10 @@ class RunningSupervisor:
         most = self.spec.max_restarts
         seconds = self.spec.max_seconds
         times = "restart" if most == 1 else "restarts"
-        return f"{id}: more than {most} {times} in {seconds:g} s (max_restarts, max_seconds)"
+        rule = "max_restarts, max_seconds"
+        if self.spec.retries:
+            rule = "the limit during the start, and for an essential child or a singleton"
+        return f"{id}: more than {most} {times} in {seconds:g} s ({rule})"
 
 
 class Child:

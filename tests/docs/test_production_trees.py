@@ -10,11 +10,8 @@ import yaml
 from tests.docs.pages import ROOT, TEXTS, TREES
 
 NOT_FOR_PRODUCTION = {
-    # These teach the defaults, or are meant for a laptop.
+    # These teach limits.
     "README.md": ["Run your programs"],
-    "docs/otp/getting-started.md": ["Run a first tree"],
-    "docs/otp/testing.md": ["Local development"],
-    "docs/otp/deploy.md": ["Deploy in place"],
     "docs/otp/supervision-trees.md": [
         "The print shop",
         "Restart the later children too: `rest_for_one`",
@@ -23,13 +20,6 @@ NOT_FOR_PRODUCTION = {
         "Run several of a kind",
         "Watch a failure escalate",
     ],
-    # These show one field or child, which readers add to their own tree.
-    "docs/otp/libraries.md": ["Django", "Run code in each worker"],
-    "docs/otp/durable-operations.md": ["Schedule backups", "Test a restore"],
-    "docs/otp/kubernetes.md": ["Backups"],
-    "docs/otp/logs-and-metrics.md": ["One file per program"],
-    "docs/otp/per-key.md": ["Options"],
-    "docs/otp/several-machines.md": ["Run Celery beat"],
 }
 """The sections whose trees need no protection. Any other tree does, and so does a new one."""
 REFERENCE = "docs/otp/fields.md"
@@ -75,12 +65,21 @@ def unprotected(supervisor):
             yield from unprotected(child)
 
 
+def limited(supervisor):
+    """Yields the ids of the supervisors that state a limit."""
+    if supervisor.keys() & {"max_restarts", "max_seconds", "give_up"}:
+        yield supervisor["id"]
+    for child in supervisor["children"]:
+        if "children" in child:
+            yield from limited(child)
+
+
 @pytest.mark.parametrize("place", OFFERED)
-def test_a_tree_for_production_says_so(place):
+def test_a_tree_for_production_keeps_retrying(place):
     if place.startswith(IMPORTED):
         assert [*unprotected(OFFERED[place])] == []
-    else:
-        assert OFFERED[place].get("production") is True
+    elif not OFFERED[place].get("production"):
+        assert [*limited(OFFERED[place])] == []
 
 
 def test_trees_are_found_in_guides_examples_and_manifests():

@@ -100,7 +100,7 @@ def test_an_application_survives_a_crash_loop_and_a_broken_release(machine):
     push(SITE.format(version=1))
     machine.type(recipe(PAGE, "git clone").replace(" URL ", f" {origin} "))
     (shop / "deploy.sh").write_text(recipe(PAGE, "git -C repo fetch"))
-    tree = recipe(PAGE, "production: true").replace("8000", str(port))
+    tree = recipe(PAGE, "release: current").replace("8000", str(port))
     for shown, shorter in SHORTER_WAITS.items():
         assert shown in tree
         tree = tree.replace(shown, shorter)

@@ -177,7 +177,7 @@ def require_known_fields(
             unknown.add("fork")
     if has_singleton(tree) and "singleton" not in msgspec.msgpack.decode(sent):
         unknown.add("singleton")
-    unknown -= {"group", "recycle"}  # a node leaves them out unless they are set
+    unknown -= {"group", "recycle", "retries"}  # a node leaves them out unless they are set
     if would_ignore_recycle(control, tree):
         unknown.add("recycle")
     if uses_update_group(tree) and not declared_by(control, as_started=False)[0].has_update_groups:

@@ -8,11 +8,17 @@ from __future__ import annotations
 
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor, with_production
+from otp.spec.restart_limit import KNOWS_RETRIES, without_retries
 from otp.spec.tree import ProductionRoot, Supervisor
 
 
 def marked_like(declared: Declared, new: WireSupervisor) -> WireSupervisor:
-    """Returns the new tree with the `production` that the node was started with."""
+    """Returns the new tree with the `production` that the node was started with.
+
+    A node that does not know `retries` has a limit everywhere, so that is no difference either.
+    """
+    if KNOWS_RETRIES and not declared.has_retries:
+        new = without_retries(new)
     return with_production(new, declared.tree.production)
 
 

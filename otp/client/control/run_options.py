@@ -66,7 +66,7 @@ def _waiting_for_saves(supervisor: Supervisor) -> Supervisor:
         _waiting_for_saves(child) if isinstance(child, Supervisor) else child
         for child in supervisor.children
     ]
-    waits = supervisor.give_up == "exit" and any(map(_watch, children))
+    waits = supervisor.give_up in (None, "exit") and any(map(_watch, children))
     return replace(supervisor, children=children, give_up=GIVE_UP if waits else supervisor.give_up)
 
 

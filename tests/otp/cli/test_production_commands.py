@@ -39,23 +39,6 @@ def test_check_shows_the_settings_in_effect(otp_main, file, monkeypatch):
     assert "production" not in json.loads(otp_main("check", str(file), "--json").stdout)
 
 
-@pytest.mark.parametrize(
-    ("text", "suggests"),
-    [
-        (PLAIN, True),
-        (PLAIN + "max_restarts: 9", True),
-        (PLAIN.replace("app,", "app, give_up: wait 5s,"), False),
-        (PRODUCTION.replace("app,", "app, give_up: exit,"), False),
-    ],
-)
-def test_install_service_suggests_the_line(otp_main, file, monkeypatch, text, suggests):
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(file.parent))
-    file.write_text(text)
-    done = otp_main("install-service", str(file), "--json")
-    assert done.returncode == 0
-    assert ("production: true" in str(json.loads(done.stdout).get("notes"))) == suggests
-
-
 @pytest.mark.parametrize("logs", ["{files: 0}", "{output: inherit}"])
 def test_check_shows_no_folder_without_log_files(otp_main, file, logs):
     file.write_text(PRODUCTION + f"node: {{logs: {logs}}}")

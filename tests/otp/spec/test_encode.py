@@ -127,7 +127,7 @@ def test_a_request_to_add_a_child_is_checked_first() -> None:
     assert encode.start_child(ChildSpec("c", work)) == StartChild(
         encode.child(ChildSpec("c", work))
     )
-    assert encode.start_child(Supervisor("s")) == StartChild(WireSupervisor("s"))
+    assert encode.start_child(Supervisor("s")) == StartChild(WireSupervisor("s", retries=True))
     for wrong in (ChildSpec(""), ChildSpec("c", work, args={"m": 1}), ChildSpec("c", command=[])):
         with pytest.raises(SpecError):
             encode.start_child(wrong)

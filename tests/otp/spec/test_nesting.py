@@ -10,11 +10,13 @@ import yaml
 
 import otp
 from otp.cli.main import main
+from otp.spec import encode
 from otp.spec.nesting import forgotten_limits, unprotected_supervisors
 from tests.docs.pages import ROOT, TREES
 
 BACKOFF = {"backoff": {"initial": "1s"}}
 GIVE_UP = {"give_up": "wait 1m"}
+LIMIT = {"max_restarts": 3}
 BOTH = BACKOFF | GIVE_UP
 WORKER = {"id": "worker", "command": ["true"]}
 
@@ -34,20 +36,21 @@ def advised(text):
 @pytest.mark.parametrize(
     ("levels", "paths"),
     [
-        ((BOTH, {}), ["a/b"]),
-        ((BACKOFF, {}), ["a/b"]),
-        ((GIVE_UP, {}), ["a/b"]),
-        ((BOTH, {}, {}), ["a/b", "a/b/c"]),
-        (({}, BOTH, {}), ["a/b/c"]),
-        ((BOTH, {"strategy": "rest_for_one"}, {}), ["a/b/c"]),
+        ((BOTH, LIMIT), ["a/b"]),
+        ((BACKOFF, LIMIT), ["a/b"]),
+        ((GIVE_UP, LIMIT), ["a/b"]),
+        ((BOTH, LIMIT, LIMIT), ["a/b", "a/b/c"]),
+        (({}, BOTH, LIMIT), ["a/b/c"]),
+        ((BOTH, {"strategy": "rest_for_one"}, LIMIT), ["a/b/c"]),
+        ((BOTH, {}), []),
         (({}, {}), []),
         ((BOTH, {"restart": "never"}, {}), []),
         (({"production": True}, {"give_up": "exit"}), []),
         ((BOTH, BACKOFF), []),
         ((BOTH, GIVE_UP), []),
-        ((BOTH, {"strategy": "one_for_all"}), []),
+        ((BOTH, LIMIT | {"strategy": "one_for_all"}), []),
         ((BOTH | {"children": [WORKER | {"replicas": 2}]},), []),
-        ((BACKOFF, {"children": [WORKER | BACKOFF]}), []),
+        ((BACKOFF, LIMIT | {"children": [WORKER | BACKOFF]}), []),
     ],
 )
 def test_which_supervisors_get_the_advice(levels, paths):
@@ -56,7 +59,7 @@ def test_which_supervisors_get_the_advice(levels, paths):
 
 def test_the_advice_leaves_the_exit_code_and_stdout_alone(tmp_path, capsys, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "tree.yaml").write_text(nested(BOTH, {}))
+    (tmp_path / "tree.yaml").write_text(nested(BOTH, LIMIT))
 
     assert main(["check", "tree.yaml"]) == 0
     printed = capsys.readouterr()
@@ -78,7 +81,8 @@ def all_advice(text):
     ("levels", "paths"),
     [
         ((BOTH,), ["a"]),
-        ((BACKOFF,), ["a"]),
+        ((BACKOFF,), []),
+        ((BOTH | {"max_restarts": 1},), []),
         (({"production": True}, GIVE_UP), ["a/b"]),
         ((BOTH, BOTH), ["a/b"]),
         ((BOTH | {"max_restarts": 5},), []),
@@ -91,16 +95,18 @@ def test_a_forgotten_max_restarts_gets_advice(levels, paths):
     assert [one.path for one in all_advice(nested(*levels))] == paths
 
 
-@pytest.mark.parametrize("inner", [{}, {"children": [WORKER | {"essential": True}]}])
+@pytest.mark.parametrize("inner", [LIMIT, LIMIT | {"children": [WORKER | {"essential": True}]}])
 def test_following_the_advice_equals_the_production_line(inner):
     root = BOTH | {"max_restarts": 5}
     (advice,) = all_advice(nested(root, inner))
     fields = yaml.safe_load("\n".join(re.findall(r"`(\w+: [^`]+)`", advice.message)))
-    line = {"production": fields.pop("production")}
+    line = {"production": True}
 
     by_hand = nested(root, inner | fields)
     assert all_advice(by_hand) == []
-    assert otp.loads(by_hand).children == otp.loads(nested(root | line, inner)).children
+    (written,) = otp.loads(by_hand).children
+    (implied,) = otp.loads(nested(root | line, inner)).children
+    assert encode.tree(written) == encode.tree(implied)
 
 
 @pytest.mark.parametrize("give_up", ["exit", "wait 1m"])

@@ -10,6 +10,7 @@ from otp.client.control.run_options import RunOptions
 from otp.core.tree import WireSupervisor, walk
 from otp.spec import encode
 from otp.spec.replicas import expanded
+from otp.spec.restart_limit import RestartLimit
 from tests.otp.programs import write
 
 BACKOFF = otp.Backoff(initial=1, max=10)
@@ -23,7 +24,8 @@ def shop(children="", root="production: true"):
 
 
 def settings(spec):
-    return spec.max_restarts, spec.max_seconds, spec.backoff, spec.give_up
+    limit = RestartLimit.of(spec)
+    return limit.max_restarts, limit.max_seconds, spec.backoff, limit.give_up
 
 
 @pytest.mark.parametrize(
@@ -140,7 +142,7 @@ def test_the_nearest_env_wins():
         ("", "healthcheck: {test: [x]}", "`liveness: "),
         ("", "x-a: 1", "root of a file"),
         ("restart: always", "", "`restart: permanent`"),
-        ("give_up: never", "", "`give_up: wait 10s`"),
+        ("give_up: never", "", "it retries for ever"),
         ("production: yes", "", "true or false"),
         ("prodution: true", "", "'production'"),
         ("node: {production: true}", "", "root of the main file"),

@@ -5,6 +5,7 @@ import pickle
 
 import pytest
 
+from otp.spec.restart_limit import RestartLimit
 from otp.spec.tree import (
     ChildSpec,
     Liveness,
@@ -20,7 +21,7 @@ def test_the_defaults_are_those_of_otp() -> None:
     child, supervisor = ChildSpec("a", print), Supervisor("root")
     assert (child.restart, child.shutdown, child.significant) == ("permanent", 5.0, False)
     assert (supervisor.strategy, supervisor.auto_shutdown) == ("one_for_one", "never")
-    assert (supervisor.max_restarts, supervisor.max_seconds) == (1, 5.0)
+    assert RestartLimit.of(supervisor) == (1, 5.0, "exit")
     assert (supervisor.restart, supervisor.shutdown) == ("permanent", "infinity")
 
 

@@ -8,7 +8,6 @@ from otp.core.messages import KILLED, NORMAL, SHUTDOWN
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import Condition
 from otp.core.states import LOOP_SECONDS
-from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import crashes
 from otp.supervisor.crashes import CrashHistory, Exit, Series
 
@@ -121,21 +120,6 @@ def test_frequent_restarts_are_over_after_a_quiet_time(history, count, interval,
     end = times[-1] + quiet
     assert history.conditions(end - 1) == [Condition("frequent_restarts", text, "web", 10)]
     assert history.conditions(end) == []
-
-
-@pytest.mark.parametrize(
-    ("child", "root", "is_advised"),
-    [
-        ({}, {"max_restarts": 77}, True),
-        ({}, {"production": True}, False),
-        ({"essential": True}, {}, True),
-        ({"essential": True}, {"max_restarts": 77}, False),
-        ({"significant": True}, {"max_restarts": 77}, False),
-    ],
-)
-def test_production_is_not_advised_to_a_tree_that_has_it_or_means_to_exit(child, root, is_advised):
-    advice = crashes.advice_on_giving_up(WireSupervisor("s", (WireChild("a", **child),), **root))
-    assert "`production: true`" in advice if is_advised else advice == ""
 
 
 @pytest.mark.parametrize(

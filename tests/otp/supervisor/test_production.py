@@ -14,7 +14,6 @@ from otp.core.reports import EssentialEnded, RestartDelayed
 from otp.node.monitoring.alarm import alarm_of
 from otp.spec import encode
 from otp.spec.replicas import expanded
-from otp.supervisor.crashes import advice_on_giving_up
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
 
 OUTAGE_SECONDS = 120
@@ -190,21 +189,6 @@ def test_a_significant_child_ends_the_node(load, has_finished):
         node.breaks("main", "crashes")
     node.wait(17)
     assert node.supervisors.root is None
-
-
-@pytest.mark.parametrize(
-    ("root", "child", "helps"),
-    [
-        ({}, {}, True),
-        ({"max_restarts": 9}, {}, True),
-        ({}, {"essential": True}, True),
-        ({"max_restarts": 9}, {"essential": True}, False),
-        ({"production": True, "give_up": "exit"}, {}, False),
-    ],
-)
-def test_a_root_that_gives_up_suggests_the_line_where_it_helps(load, root, child, helps):
-    tree = load(group("app", program("main", **child)), **{"production": False, **root})
-    assert ("`production: true`" in advice_on_giving_up(tree)) == helps
 
 
 # ---------------------------------------------------------------- an outage of the database

@@ -82,14 +82,3 @@ def test_run_waits_until_a_retry_of_the_first_start_succeeds(otp, tmp_path):
 
     assert otp("run", "--wait").returncode == 0
     assert otp("status").returncode == 0
-
-
-def test_a_node_that_gives_up_suggests_the_line(otp, tmp_path):
-    write(tmp_path, {"id": "web", "command": ["sleep", "0.1"]}, production=False, max_seconds=600)
-
-    ended = otp("run")
-
-    assert ended.returncode == 1
-    assert "`production: true`" in ended.stdout + ended.stderr
-    status = otp("status")
-    assert "`production: true`" in status.stdout + status.stderr
