@@ -34,10 +34,11 @@ class Browser:
         answer = self._connection.getresponse()
         answer.read()
         self._cookie = answer.headers["set-cookie"].partition(";")[0]
+        self._prefix = answer.headers["location"].rstrip("/")
         self.whole, self.version, self.times = len(self._ask("/")), 0, list[float]()
 
     def _ask(self, path: str) -> bytes:
-        self._connection.request("GET", path, headers={"cookie": self._cookie})
+        self._connection.request("GET", self._prefix + path, headers={"cookie": self._cookie})
         return self._connection.getresponse().read()
 
     def look(self) -> int:

@@ -54,6 +54,7 @@ CHANGE_SECONDS_MAX = 120.0
 CHANGE_SECONDS_SHOWN = 1.0
 """A page waits so long for the result of its button. Later results appear on the next one."""
 NOTICES_MAX = 100
+PREFIX_BYTES = 12
 
 ChangeName: TypeAlias = Literal["restart", "stop", "start"]
 
@@ -184,7 +185,7 @@ def change(
     if not hmac.compare_digest(data.key.encode(), monitor.key.encode()):
         raise PermissionDeniedException("This page is out of date. Reload it and try again.")
     monitor.change(data.name, data.child)
-    return Redirect(f"/?{urlencode({'child': data.child})}", status_code=303)
+    return Redirect(f"./?{urlencode({'child': data.child})}", status_code=303)
 
 
 async def _print_failure(error: Exception, scope: Any) -> None:
@@ -217,14 +218,17 @@ class Guard:
 
     The token comes with the printed address, and is then kept in a cookie. Requests for other host
     names or from pages of other sites are refused, even with the cookie.
+
+    Browsers send a host's cookies to all its ports, where other users may listen. So the pages and
+    the cookie are below a path that nobody can guess, and all links are relative.
     """
 
     def __init__(self, application: Application, url: str) -> None:
         self._application = application
         parts = urlsplit(url)
         self._token = parse_qs(parts.query)["token"][0].encode()
-        # Browsers send the cookies of a host to all its ports, so each port has its own name.
-        self._cookie = b"otp-%d=%s" % (parts.port or 80, self._token)
+        self._cookie = b"otp=" + self._token
+        self._prefix = "/" + hmac.digest(self._token, b"path", "sha256")[:PREFIX_BYTES].hex()
         parts_of_pages = [pages.text("style.css")], [pages.text("live.js")]
         # With no-referrer, forms have no Origin.
         self._headers = security_headers(*parts_of_pages, referrer="same-origin")
@@ -241,8 +245,12 @@ class Guard:
         if scope["type"] == "lifespan":
             await self._application(scope, receive, send)
             return
-        answer = self._check(scope)
-        await (answer or self._application)(scope, receive, send_with_headers)
+        if answer := self._check(scope):
+            await answer(scope, receive, send_with_headers)
+            return
+        path = scope["path"].removeprefix(self._prefix)
+        inner = {**scope, "path": path, "raw_path": path.encode()}
+        await self._application(inner, receive, send_with_headers)
 
     def _check(self, scope: Message) -> Application | None:
         """Returns the answer to a request that does not reach the site."""
@@ -251,10 +259,12 @@ class Guard:
             return text_answer(*problem)
         token = parse_qs(scope["query_string"]).get(b"token", [b""])[0]
         if hmac.compare_digest(token, self._token):
-            cookie = self._cookie + b"; Path=/; HttpOnly; SameSite=Lax"
-            return text_answer(303, "", (b"location", b"/"), (b"set-cookie", cookie))
+            home = f"{self._prefix}/".encode()
+            cookie = b"%s; Path=%s; HttpOnly; SameSite=Lax" % (self._cookie, home)
+            return text_answer(303, "", (b"location", home), (b"set-cookie", cookie))
         cookies = headers.get(b"cookie", b"").split(b"; ")
-        if not any(hmac.compare_digest(sent, self._cookie) for sent in cookies):
+        has_token = any(hmac.compare_digest(sent, self._cookie) for sent in cookies)
+        if not (has_token and scope["path"].startswith(f"{self._prefix}/")):
             text = "This URL needs an access token. To get the full URL, run: otp top --web"
             return text_answer(401, text)
         return None

@@ -6,7 +6,7 @@ const ANSWER_MS_MAX = 30000;  // a tunnel can go silent without closing the conn
 let version = 0, lines = [];
 async function refresh() {
   if (document.hidden || !getSelection().isCollapsed) return;  // somebody copies text
-  const answer = await fetch(`/live${location.search || "?"}&version=${version}`, {signal: AbortSignal.timeout?.(ANSWER_MS_MAX)});
+  const answer = await fetch(`live${location.search || "?"}&version=${version}`, {signal: AbortSignal.timeout?.(ANSWER_MS_MAX)});
   if (!answer.ok) throw new Error(await answer.text());
   const update = await answer.json();
   if (update.version !== version) {

@@ -113,7 +113,7 @@ def test_an_update_is_shown_above_the_table_and_on_the_pages_of_its_children() -
     info = UpdateInfo("1", ("root/pool",), "failed", child="root/pool/w1", problem="<b>")
     node = NodeSnapshot(70.0, ROWS, updates=(UpdateDisplay(info, "root/pool: update failed: <b>"),))
     above = render(node, None, 70.0).partition("<table>")[0]
-    assert '<a href="/?child=root/pool/w1">root/pool</a>\n<span>update failed: &lt;b&gt;' in above
+    assert '<a href="./?child=root/pool/w1">root/pool</a>\n<span>update failed: &lt;b&gt;' in above
     assert "update failed" in render(node, Selected("root/pool/w1", [], "", "key"), 70.0)
     assert "update failed" not in render(node, Selected("root/web", [], "", "key"), 70.0)
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import http.client
 import re
 import socket
+import urllib.request
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode, urljoin, urlsplit
 
 import pytest
 
@@ -52,7 +53,10 @@ class Visitor:
         self.url = mark.dashboard
         parts = urlsplit(self.url)
         self.host, self.query = parts.netloc, parts.query
-        self.cookie = self.ask(f"/?{self.query}")[2].get("set-cookie", "").partition(";")[0]
+        self.prefix = ""
+        headers = self.ask(f"/?{self.query}")[2]
+        self.cookie = headers["set-cookie"].partition(";")[0]
+        self.prefix = headers["location"].rstrip("/")
 
     def ask(
         self, path: str, body: dict[str, str] | None = None, **headers: str
@@ -62,7 +66,7 @@ class Visitor:
         known = {"cookie": self.cookie} if hasattr(self, "cookie") else {}
         form = {"content-type": "application/x-www-form-urlencoded"} if body else {}
         method, data = ("POST", urlencode(body)) if body else ("GET", None)
-        connection.request(method, path, data, {**known, **form, **headers})
+        connection.request(method, self.prefix + path, data, {**known, **form, **headers})
         answer = connection.getresponse()
         text = answer.read().decode()
         connection.close()
@@ -111,6 +115,24 @@ def test_only_its_own_pages_with_the_token_reach_the_node(node: otp.StartedNode)
     assert visitor.ask("/", cookie="otp=guessed")[0] == 401
     assert visitor.ask("/change", stop, cookie="")[0] == 401
     assert visitor.ask("/?token=guessed", cookie="")[0] == 401
+    visitor.prefix = ""
+    assert visitor.ask("/")[0] == 401
+
+
+def test_the_cookie_follows_all_links_but_reaches_no_other_port(node: otp.StartedNode) -> None:
+    cookies = urllib.request.HTTPCookieProcessor()
+    client = urllib.request.build_opener(cookies, urllib.request.ProxyHandler({}))
+    with client.open(Visitor(node).url, timeout=SECONDS_MAX) as answer:
+        home = answer.url
+        links = re.findall(r'<a href="([^"]+)"', answer.read().decode())
+
+    assert links
+    for link in links:
+        client.open(urljoin(home, link), timeout=SECONDS_MAX).close()  # raises for 401
+
+    elsewhere = urllib.request.Request("http://127.0.0.1:1/")  # it is never sent
+    cookies.cookiejar.add_cookie_header(elsewhere)
+    assert not elsewhere.has_header("Cookie")
 
 
 @pytest.mark.long
