@@ -120,7 +120,7 @@ class Parts:
             spawner,
             jobs_file or StateFile("jobs"),
             wall_clock,
-            saves_failures=config.alerts is not None,
+            saves_failures=config.remembers_data or config.alerts is not None,
         )
         self.jobs.tree_declared()
         self.mailroom = mailroom = new_mailroom(spawner, supervisors)

@@ -28,7 +28,7 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder of this test's nodes alone, short enough for sockets.
 
     At its end, it contains only directories of nodes that exited by themselves, the logs of
-    `otp run`, and the releases that a node remembers.
+    `otp run`, and the releases and failed jobs that a node remembers.
     """
     with tempfile.TemporaryDirectory(prefix="otp") as base:
         folder = Path(base, "runs")
@@ -36,6 +36,7 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         monkeypatch.delenv("SUDO_USER", raising=False)
         yield folder
         paths = {*folder.glob("*")} - {*folder.glob("releases-*.json"), folder / "logs"}
+        paths -= {*folder.glob("jobs-*.json")}
         left = [path.name for path in paths if not exit_text(str(path))]
         assert not left, f"left behind: {left}"
 

@@ -114,14 +114,30 @@ def test_edits_are_noted_without_imports_and_with_the_variables_of_the_node(
 
 
 @pytest.mark.long
-def test_dropped_lines_are_noted_until_the_file_is_written_again(otp_main, project):
+def test_dropped_lines_are_a_warning_until_the_file_is_written_again(otp_main, project):
     web = "command: [sh, -c, 'while sleep 0.1; do echo hi; done'], logs: {file: disk/logs/web.log}"
     write(project, supervisors_yaml=f"{{id: root, children: [{{id: web, {web}}}]}}")
     (project / "disk").mkdir()
     assert run_otp("run", "-d", cwd=project).returncode == 0
     eventually((project / "disk/logs/web.log").exists, within=SECONDS_MAX)
     (project / "disk").rename(project / "away")
-    eventually(lambda: "log lines are being dropped" in strict(otp_main), within=SECONDS_MAX)
-    assert WELL not in strict(otp_main)
+    eventually(lambda: otp_main("status", "--strict").returncode == 3, within=SECONDS_MAX)
+    assert "log lines are being dropped" in otp_main("status").stdout
     (project / "away").rename(project / "disk")
-    eventually(lambda: strict(otp_main) == WELL, within=SECONDS_MAX)
+    eventually(lambda: otp_main("status", "--strict").stdout == WELL, within=SECONDS_MAX)
+
+
+@pytest.mark.long
+def test_a_restart_of_the_node_does_not_hide_a_failed_job(otp_main, project):
+    job = "{id: backup, command: ['false'], restart: never, autostart: false}"
+    write(project, supervisors_yaml=f"{{id: root, children: [{job}]}}")
+    assert run_otp("run", "-d", cwd=project).returncode == 0
+    otp_main("start", "backup")
+    eventually(lambda: otp_main("status").returncode == 3, within=SECONDS_MAX)
+
+    assert otp_main("stop").returncode == 0
+    assert run_otp("run", "-d", cwd=project).returncode == 0
+
+    assert otp_main("status").returncode == 3
+    assert otp_main("jobs", "--dismiss", "backup").returncode == 0
+    assert strict(otp_main) == WELL
