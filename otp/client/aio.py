@@ -516,8 +516,10 @@ class AsyncNode(AsyncNames):
     async def _disconnect(self, finish: Callable[[], None]) -> None:
         self._tasks.close()
         self.client.close()
-        await _in_thread(finish)
-        await self.client.wait_closed()
+        try:
+            await self.client.wait_closed()  # or the stop would overtake the last casts
+        finally:
+            await _in_thread(finish)
 
     async def control(self, request: Callable[[], T]) -> T:
         """Runs a blocking request to the node in a thread, one request at a time.

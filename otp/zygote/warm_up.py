@@ -57,6 +57,7 @@ def warm_up(times: int = 1) -> None:
         worker, mailroom = socket.socketpair()
         with control, node, worker, mailroom:
             mailroom.sendall(_CALL)
+            mailroom.shutdown(socket.SHUT_WR)  # or the server would wait for its last casts
             node.sendall(_SHUTDOWN)
             run_worker(_SPAWN, control, worker, parent=0)
     gen_server.running = None  # or a child without a server would find the dummy

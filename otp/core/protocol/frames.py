@@ -348,11 +348,13 @@ class Shutdown(Control, frozen=True):
     """Asks a process to shut down gracefully.
 
     With `hands_over`, a worker sends its state first. `is_overdue`: it has used up its time for
-    draining, and callers are waiting for its successor.
+    draining, and callers are waiting for its successor. `sent_at` is monotonic: a busy worker reads
+    this message late, but its `shutdown` has begun by then.
     """
 
     hands_over: bool = False
     is_overdue: bool = False
+    sent_at: float = 0.0
 
 
 class Ping(Control, frozen=True):

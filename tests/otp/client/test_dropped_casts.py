@@ -122,12 +122,11 @@ def test_a_full_mailbox(home, capfd):
 
 @long
 @pytest.mark.parametrize("cls", [Writer, AsyncWriter, Server])
-def test_casts_that_wait_at_the_stop(home, capfd, cls):
-    with otp.start(tree(cls, shutdown=SECONDS_MAX)) as node:
-        for _ in range(2000):
+def test_casts_that_do_not_fit_into_shutdown(home, capfd, cls):
+    with otp.start(tree(cls, shutdown=4)) as node:
+        for _ in range(1000):
             if cls is Server:
-                # It handles the hundreds that it has read before it stops, and must not time out.
-                node.cast("writer", 0.01)
+                node.cast("writer", 0.005)
             else:
                 node.ref(cls, "writer").work.cast(0.05)
         node.client.whereis("writer", timeout=SECONDS_MAX)
