@@ -289,7 +289,7 @@ def ask(
 
 def wait_arguments(parser: argparse.ArgumentParser, also: str = "") -> None:
     """Adds --wait and --timeout."""
-    about = f"{also} wait until all processes have run for {STABLE_SECONDS:g} s without a restart"
+    about = f"{also} wait through retries, until all processes have run for {STABLE_SECONDS:g} s"
     parser.add_argument("--wait", action="store_true", help=about.lstrip())
     timeout_argument(parser)
 

@@ -9,7 +9,6 @@ PATH: see `otp.client.control.selection`.
 from __future__ import annotations
 
 import argparse
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,7 +23,6 @@ from otp.cli.command import (
     complain,
     connection_to,
     duration,
-    is_terminal,
     node_arguments,
     print_answer,
     prose,
@@ -32,7 +30,7 @@ from otp.cli.command import (
     timeout_argument,
     wait_arguments,
 )
-from otp.cli.retries import retry_notes, rows_below
+from otp.cli.retries import explaining_start, rows_below
 from otp.cli.updates import new_code_argument, node_options, report_cancel
 from otp.cli.waiting import telling_terminal
 from otp.client.control.lifecycle import (
@@ -41,6 +39,7 @@ from otp.client.control.lifecycle import (
     wait_until_stable,
 )
 from otp.client.control.selection import Selection
+from otp.client.control.start_check import retry_notes
 from otp.client.control.updates import for_node
 from otp.core import phrases
 from otp.core.errors import OtpError, SupervisorError
@@ -82,7 +81,7 @@ def _start(arguments: argparse.Namespace) -> None:
                 )
                 complain(0, f"otp start: {text}")
             _start_one(arguments, lifecycle, target)
-    _wait(arguments, targets)
+        _confirm(arguments, lifecycle, targets)
 
 
 def _start_one(arguments: argparse.Namespace, lifecycle: Lifecycle, target: Selection) -> None:
@@ -113,10 +112,14 @@ def _restart(arguments: argparse.Namespace) -> None:
                 arguments.attempt.update = lifecycle.failed
                 arguments.attempt.notes = lifecycle.failed.notes
             raise
-    _wait(arguments, targets)
+        _confirm(arguments, lifecycle, targets)
 
 
-def _wait(arguments: argparse.Namespace, targets: Sequence[Selection]) -> None:
+def _confirm(
+    arguments: argparse.Namespace, lifecycle: Lifecycle, targets: Sequence[Selection]
+) -> None:
+    with explaining_start(arguments, lifecycle.began):
+        lifecycle.confirm(allow_retries=arguments.wait)
     for target in targets if arguments.wait else ():
         with arguments.attempt.watching(target.row.path):
             wait_until_stable(arguments.run_dir, target.row.path, arguments.timeout)
@@ -140,8 +143,8 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
                 line += f" ({event.why})"
             elif event.why:
                 complain(0, f"otp {arguments.command}: {path}: {event.why}")
-            if state == "started" and not pid:  # a supervisor starts even if its children fail
-                _name_retried(arguments, path)
+            if state == "started" and not pid and arguments.wait:  # a supervisor
+                add_notes(arguments, *retry_notes(rows_below(arguments.run_dir, [path])))
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
         yield Lifecycle(
@@ -152,21 +155,6 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
             new_code=new_code,
             skip_data_check=new_code and arguments.skip_data_check,
         )
-
-
-def _name_retried(arguments: argparse.Namespace, path: str) -> None:
-    rows = rows_below(arguments.run_dir, [path])
-    notes = retry_notes(rows)
-    if (
-        notes
-        and is_terminal(sys.stderr)
-        and not (arguments.json or getattr(arguments, "wait", False))
-    ):
-        from otp.cli.status_screen import show_retried
-
-        show_retried(rows, arguments.run_dir, arguments.attempt.node_options)
-    else:
-        add_notes(arguments, *notes)
 
 
 def _stop_arguments(parser: argparse.ArgumentParser) -> None:
@@ -230,8 +218,8 @@ examples:
   otp start pool/w1
   otp start migrate               a job with `ready: exit`; returns when it has finished
 
-The command returns when the child is ready. If the start fails, the exit code is 1, and the child
-stays stopped unless `give_up: wait` retries it.""",
+The command returns when the child is ready, and each new program except a job has run for its
+`stable_for` (default: 1s). Otherwise, the exit code is 1, even if a supervisor keeps trying.""",
 )
 RESTART = Command(
     arguments=(
@@ -260,9 +248,8 @@ that are running or should be. If that leaves nothing to restart, it starts thos
 without --keep and have `autostart`. With --rolling, the stopped children of a supervisor stay
 stopped.
 
-With --rolling or `socket`, each new program is on trial for its `stable_for` time (default: 1s). If
-it exits meanwhile, its previous version returns, and the remaining children are left alone. In
-other cases, add --wait to catch an early exit.
+The restart fails if a new program exits within its `stable_for` (default: 1s). With --rolling or
+`socket`, its previous version then returns, and the remaining children are left alone.
 
 If a program has a `reload_signal`, --rolling sends that signal instead of restarting it. A signal
 cannot give a program new variables, so it still restarts if those have changed. It also restarts if

@@ -6,9 +6,11 @@ They are `otp status`, `otp tree`, `otp ps`, `otp stack`, `otp kill` and `otp si
 from __future__ import annotations
 
 import argparse
+import signal
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 
 import msgspec
 
@@ -34,14 +36,18 @@ from otp.cli.command import (
 from otp.cli.updates import as_json, node_options
 from otp.client.control import view
 from otp.client.control.cluster import require_cluster
+from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import find, find_all, refuse_standbys
 from otp.client.control.status import Status, examine, selected_rows
 from otp.client.control.updates import describe
-from otp.core.errors import NoProcess, OtpError
+from otp.core.errors import Disconnected, NoProcess, NotRunning, OtpError
 from otp.core.paths import is_in_any
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
-from otp.core.states import recycle_advice
+from otp.core.states import pids_of, recycle_advice
 from otp.telemetry.health import NodeWarning
+
+KILL_POLL_SECONDS = 0.02
+"""How often `otp kill` asks whether the process has exited."""
 
 
 def _tree(arguments: argparse.Namespace) -> None:
@@ -215,7 +221,25 @@ def _kill(arguments: argparse.Namespace) -> None:
     except NoProcess:
         address = _address_of(path, ask(arguments, NodeInfo()))
         pid = ask(arguments, KillProcess(address, number))
+    if number == signal.SIGKILL:
+        _wait_for_exit(arguments, pid)
     print_answer(arguments, {"path": path, "pid": pid, "signal": number}, str(pid))
+
+
+def _wait_for_exit(arguments: argparse.Namespace, pid: int) -> None:
+    """Raises OtpError if a killed process stays, as on a stalled disk or under a debugger."""
+    deadline = time.monotonic() + ANSWER_SECONDS_MAX
+    with suppress(Disconnected, NotRunning), connection_to(arguments.run_dir) as control:
+        while True:  # a node that exits takes its processes with it
+            rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+            row = next((row for row in rows if pid in pids_of(row)), None)
+            if row is None:
+                return
+            if row.state == "unkillable":
+                raise OtpError(f"{row.path}, pid {pid}: {row.last_exit}")
+            if time.monotonic() > deadline:
+                raise OtpError(f"{row.path}, pid {pid}, has not exited yet; see `otp ps`")
+            time.sleep(KILL_POLL_SECONDS)
 
 
 def _signal(arguments: argparse.Namespace) -> None:

@@ -1,31 +1,37 @@
-"""Notes on children that are still down after a command that has succeeded."""
+"""Tells of children that are down although the node has carried out a command."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import argparse
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from posixpath import dirname
 
 from otp.cli.command import connection_to
 from otp.client.control.diff import DiffLine
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.start_check import NodeExited, NotUp, retry_notes
+from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.paths import is_in_any
 from otp.core.requests import NodeInfo, ProcessInfo
 
 
-def retry_notes(rows: Sequence[ProcessInfo]) -> list[str]:
-    """Returns a line for each child that did not start, and for each that waits for one."""
-    notes = []
-    for row in rows:
-        is_trying_again = row.state in ("starting", "unready") and row.last_exit
-        if row.status == "recycling":
-            continue
-        if row.waits:
-            siblings = ", ".join(row.waits_for) or "an earlier child"
-            notes.append(f"{row.path} is waiting for {siblings} to become ready")
-        elif row.state == "restarting" or is_trying_again:
-            notes.append(f"{row.path} is not running and will be retried ({row.last_exit})")
-    return notes
+@contextmanager
+def explaining_start(arguments: argparse.Namespace, began: float, root: str = "") -> Iterator[None]:
+    """Records an error of `confirm_start`, so that a terminal quotes the child's last lines."""
+    attempt = arguments.attempt
+    try:
+        yield
+    except NotUp as error:
+        remedy = "fix the cause; `otp reload` applies an edited tree or `env_file`"
+        # A node that gives up may need longer for its exit than this command does.
+        attempt.outcome = exit_text(attempt.run_dir) or "this command has not stopped the node"
+        attempt.record(error.path, error.cause, began, remedy, "see `otp status`")
+        raise
+    except NodeExited as error:
+        attempt.record(root, str(error), began)
+        raise
 
 
 def notes_after_reload(run_dir: str, changes: Sequence[DiffLine]) -> list[str]:

@@ -73,14 +73,6 @@ def lines(found: Status, facts: Facts, run_dir: str, node_options: Sequence[str]
     return [*screen, *entries, *rest]
 
 
-def show_retried(rows: Sequence[ProcessInfo], run_dir: str, node_options: Sequence[str]) -> None:
-    """Tells stderr which children have not started, although their supervisor has, and why."""
-    down = [row for row in rows if is_down(row) and (row.last_exit or row.waits)]
-    failures = _of_children(down, (), {}, run_dir, is_recent=True)
-    for line in _entries(failures, sys.stderr, node_options, _rows_of(sys.stderr)):
-        print(line, file=sys.stderr)
-
-
 def _rows_of(stream: TextIO) -> int:
     """Returns the height of the terminal, without the rows of the command and the next prompt."""
     return (os.get_terminal_size(stream.fileno()).lines or ROWS_DEFAULT) - 2
@@ -109,13 +101,8 @@ def _of_children(
     warnings: Sequence[NodeWarning],
     parts: Parts,
     run_dir: str,
-    *,
-    is_recent: bool = False,
 ) -> list[Failure]:
-    """Returns the entries of children. Those that only wait for another one come last.
-
-    `is_recent`: they have only just failed, so the logger may still have their output to write.
-    """
+    """Returns the entries of children. Those that only wait for another one come last."""
     rows = {row.path: row for row in sorted(failing, key=lambda row: not row.last_exit)}
     by_path: dict[str, list[NodeWarning]] = {path: [] for path in rows}
     for warning in warnings:
@@ -134,8 +121,7 @@ def _of_children(
         if has_failed or any(warning.kind in _WITH_OUTPUT for warning in by_path[path]):
             failure.log = path
             if not is_explained_below:
-                until = 0.0 if is_recent else time.time()
-                _, failure.output = failed_output(run_dir, path, 0.0, until)
+                _, failure.output = failed_output(run_dir, path, 0.0, time.time())
         if others:
             how = "also waiting" if rows[path].waits else "with the same exit"
             failure.notes.append(f"{how}: {_some(others)}")

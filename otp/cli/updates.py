@@ -87,6 +87,7 @@ def _wait(arguments: argparse.Namespace) -> int:
         for info in [one for one in infos if not one.has_ended] or infos[-1:]:
             seconds = max(arguments.timeout - int(time.monotonic() - begun), 0.0)
             end = follow(control, info, seconds, lambda event: None)
+            end = _confirmed(control, end)
             # The notes follow a line of text, but must be known before an object.
             if not arguments.json:
                 print_answer(arguments, None, describe(end, time.time()))
@@ -97,6 +98,20 @@ def _wait(arguments: argparse.Namespace) -> int:
     if not (infos or arguments.json):
         print_answer(arguments, None, "no update has run")
     return code
+
+
+def _confirmed(control: ControlConnection, end: UpdateInfo) -> UpdateInfo:
+    """Makes the check with which `otp restart` or `otp reload` would have ended."""
+    if end.state != "done" or noun_for(end) != "update" or not end.began:
+        return end
+    # Late, since `otp status` uses this module, and health checks must start fast.
+    from otp.client.control.start_check import NotUp, confirm_start
+
+    try:
+        confirm_start(control, end.paths, end.began)
+    except NotUp as error:
+        return msgspec.structs.replace(end, state="failed", problem=str(error))
+    return end
 
 
 def _cancel(arguments: argparse.Namespace) -> None:

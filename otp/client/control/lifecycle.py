@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 import os
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from typing import cast
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from otp.client.control.limits import (
 from otp.client.control.older_nodes import stop_and_start
 from otp.client.control.running_code import notes_for_start
 from otp.client.control.selection import Selection, children_of, find, find_all, root_of
+from otp.client.control.start_check import confirm_start, trial_seconds
 from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update, warnings_of
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
@@ -90,10 +91,22 @@ class Lifecycle:
         self.failed: UpdateInfo | None = None
         """The update that has raised an error. Its `notes` are all those in the message."""
         self._skip_data_check = skip_data_check
-        self._control, self._on_change = control, on_change
+        self._control = control
+        self._tell = on_change
+        self.began = time.time()
+        self._started: list[str] = []  # also the members of a group that have followed a restart
         self._on_cancel = on_cancel
         self._seconds = seconds
         self._deadline = time.monotonic() + seconds
+
+    def _on_change(self, event: ChildNews) -> None:
+        if event.state == "started":
+            self._started.append(event.path)
+        self._tell(event)
+
+    def confirm(self, *, allow_retries: bool = False) -> None:
+        """Checks that all which has been started here stays up: see `confirm_start`."""
+        confirm_start(self._control, self._started, self.began, allow_retries=allow_retries)
 
     def rows(self) -> list[ProcessInfo]:
         """The processes of the node. Raises OtpError if the node does not reply."""
@@ -123,19 +136,25 @@ class Lifecycle:
         return [replace(row, path=path, restart="temporary") for path in sorted(paths - {*listed})]
 
     def stop_node(self) -> int:
-        """Shuts down the node and returns its pid after it has exited."""
+        """Shuts down the node and returns its pid after it has exited. Raises OtpError."""
         pid = self.rows()[0].pid
+        # From another container, the node has another pid, or none.
+        visible_pid = self._control.node_pid()
         try:
-            pidfd = open_pidfd(pid)  # readable once the process has exited
+            pidfd = open_pidfd(visible_pid) if visible_pid else None  # readable after the exit
         except ProcessLookupError:
             return pid
+
         try:
-            self._ask(StopNode(), "node", "the node")
-        except Disconnected:
-            pass  # the node exited before it could reply
+            with suppress(Disconnected):  # the node exited before it could reply
+                self._ask(StopNode(), "node", "the node")
+            # After its reply, the node only closes its sockets and exits.
+            last_sign = self._control.fileno() if pidfd is None else pidfd
+            if not is_readable(last_sign, max(self._seconds_left(), ANSWER_SECONDS_MAX)):
+                raise OtpError(f"the tree has stopped, but the node has not exited: kill pid {pid}")
         finally:
-            is_readable(pidfd, self._seconds_left())
-            os.close(pidfd)
+            if pidfd is not None:
+                os.close(pidfd)
         return pid
 
     def stop_note(self, target: Selection) -> str:
@@ -238,6 +257,7 @@ class Lifecycle:
         if name == "stop" and (note := self.stop_note(target)):
             notes.append(note)
         changes[name](target)
+        self.confirm()
         if self._standbys([target]):
             return view.state_text(self.find(target.row.path).row, time.time())
         return "; ".join(("done", *notes))
@@ -498,21 +518,26 @@ def wait_until_stable(run_dir: str, path: str, seconds: float) -> None:
 def wait_for_stability(control: ControlConnection, run_dir: str, path: str, seconds: float) -> None:
     """`wait_until_stable` over an open connection, which it subscribes to reports."""
     try:
-        _wait_until_stable(control, path, seconds)
+        stable_for = trial_seconds(control, control.ask(NodeInfo()))
+        _wait_until_stable(control, path, seconds, stable_for)
     except (EOFError, Disconnected) as error:
         text = exit_text(run_dir) or "the node exited while starting"
         raise OtpError(text) from error
 
 
-def _wait_until_stable(control: ControlConnection, path: str, seconds: float) -> None:
+def _wait_until_stable(
+    control: ControlConnection, path: str, seconds: float, stable_for: Mapping[str, float]
+) -> None:
     control.ask(Subscribe())
     root = control.ask(GetDeclared()).tree.id
-    deadline = time.monotonic() + seconds
+    # As in an update, a long trial does not count towards the timeout.
+    trials = [length for child, length in stable_for.items() if not path or is_within(child, path)]
+    deadline = time.monotonic() + seconds + max((STABLE_SECONDS, *trials)) - STABLE_SECONDS
     while True:
         # Before the request, so that a slow reply does not count as running time.
         now = time.time()
         rows = control.ask(NodeInfo())
-        waiting = unstable(rows, path, now)
+        waiting = unstable(rows, path, now, stable_for)
         # Without the root or the mailroom, the node is exiting or restarting the whole tree.
         if not waiting and {root, "otp/mailroom"} <= {row.path for row in rows}:
             return
@@ -525,8 +550,13 @@ def _wait_until_stable(control: ControlConnection, path: str, seconds: float) ->
         control.report(time.monotonic() + min(remaining, POLL_SECONDS_MAX, *waiting.values()))
 
 
-def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, float]:
-    """Returns the processes below `path` that have run for less than STABLE_SECONDS.
+def unstable(
+    rows: Sequence[ProcessInfo],
+    path: str,
+    now: float,
+    stable_for: Mapping[str, float] | None = None,
+) -> dict[str, float]:
+    """Returns the processes below `path` that are younger than STABLE_SECONDS or `stable_for`.
 
     Each has the seconds until then. Stopped children do not count, but supervisors that stop by
     themselves do: they give up. Keys do not count either, since new ones may start all the time.
@@ -534,7 +564,7 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
     seconds_needed = {}
     for row in rows:
         below = not path or is_within(row.path, path)
-        remaining = STABLE_SECONDS
+        remaining = max(STABLE_SECONDS, (stable_for or {}).get(row.path, 0.0))
         if is_off_on_purpose(row):
             continue
         # A child with `recycle` has completed a run. The present one may always be too young.

@@ -13,7 +13,7 @@ from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
 from otp.client.control.node_code import as_node_names, usable_origin
 from otp.client.control.older_nodes import declared_by
-from otp.client.control.reload import check_project, code_notes, compare, reload
+from otp.client.control.reload import check_project, code_notes, compare, extent_of, reload
 from otp.client.control_connection import ControlConnection
 from otp.client.starting.fixed_options import cluster_of, option_notes
 from otp.core.errors import OtpError
@@ -54,14 +54,16 @@ def restart(
     pause: float | None,
     new_code: bool,
     skip_data_check: bool,
+    allow_retries: bool = False,
 ) -> Restarted:
-    """Restarts children and collects the steps. Raises OtpError."""
+    """Restarts children, checks that they stay up, and collects the steps. Raises OtpError."""
     steps: list[ChildNews] = []
     notes: list[str] = []
     lifecycle = Lifecycle(
         control, seconds, steps.append, new_code=new_code, skip_data_check=skip_data_check
     )
     targets = lifecycle.restart_paths(paths, rolling=rolling, pause=pause, on_note=notes.append)
+    lifecycle.confirm(allow_retries=allow_retries)
     return Restarted([target.row.path for target in targets], steps, notes)
 
 
@@ -125,8 +127,7 @@ def reload_from(
         on_note=notes.append,
     )
     if result.problem:
-        rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
-        problem = f"{result.problem}{rest if result.changes else ''}"
+        problem = "; ".join(filter(None, (result.problem, extent_of(result))))
         raise OtpError("; ".join((problem, *notes)))
     return Reloaded(diff.changes, [*diff.notes, *notes])
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
@@ -35,6 +36,7 @@ from otp.client.control.singletons import (
     standby_paths,
     untested_notes,
 )
+from otp.client.control.start_check import NodeExited, NotUp, confirm_start
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
@@ -141,6 +143,7 @@ def scale(
     address = "/".join(ids)
     request = new_update(scale=(address, count if is_change else number or "0"))
     after = before + number if is_change else number
+    began = time.time()
     try:
         end = carry_out(control, request, seconds, on_cancel=on_cancel)
         problem = end.problem
@@ -155,6 +158,8 @@ def scale(
         problem = change_tree(control, sent, new, seconds, on_cancel, (address, after)).problem
     if problem:
         raise OtpError(problem)
+    added = [joined(old, *ids, str(index)) for index in range(before, after)]
+    confirm_start(control, added, began)
     for note in scale_notes(declared, rows, joined(old, *ids)):
         on_note(note)
     return Scaled(joined(old, *ids), before, after)
@@ -171,6 +176,7 @@ def reload(
     on_note: Callable[[str], None] = lambda note: None,
 ) -> Reloaded:
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
+    began = time.time()
     # Also without changes: a file that was put right again ends the failure in `otp status`.
     result = change_tree(
         control,
@@ -182,11 +188,26 @@ def reload(
         skip_data_check=skip_data_check,
         on_note=on_note,
     )
+    if not result.problem:
+        # The node gives a trial only to single programs, and none to those of a new supervisor.
+        started = [line.path for line in diff.changes if line.change in ("add", "restart")]
+        try:
+            confirm_start(control, started, began)
+        except (NotUp, NodeExited) as error:
+            result = replace(result, problem=str(error))
     if diff.changes and not result.problem and cluster_of(diff.declared) is not None:
         rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
         for note in untested_notes(rows, (line.path for line in diff.changes)):
             on_note(note)
     return result if diff.changes else Reloaded(0, 0)
+
+
+def extent_of(failed: Reloaded) -> str:
+    """Says how much a failed reload has applied, or returns ""."""
+    if not failed.changes:
+        return ""
+    text = f"{failed.done} of {failed.changes} changes applied"
+    return text if failed.done == failed.changes else f"{text}; `otp diff` shows the rest"
 
 
 def code_notes(control: ControlConnection, diff: Diff, *, new_code: bool) -> list[str]:

@@ -88,7 +88,7 @@ class ExitingNode:
 
 def test_a_node_without_its_root_is_not_stable() -> None:
     with pytest.raises(EOFError):
-        lifecycle._wait_until_stable(cast(ControlConnection, ExitingNode()), "", 60.0)
+        lifecycle._wait_until_stable(cast(ControlConnection, ExitingNode()), "", 60.0, {})
 
 
 @pytest.mark.parametrize("text", ["15", "TERM", "term", "SIGTERM", "sigterm"])

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.cli.run import not_started
+from otp.client.control.start_check import retry_notes
 from otp.client.control.view import (
     UNICODE_LINES,
     as_tree,
@@ -129,11 +129,11 @@ def test_a_start_in_the_background_names_what_does_not_run() -> None:
         ProcessInfo("shop/f", "program", "unready", 8, "<2>", 0, 0.0, "crash: exit code 1"),
         ProcessInfo("shop/g", "program", "unready", 9, "<3>", 0, 0.0),
     ]
-    assert not_started(rows) == [
-        "otp run: shop/b is not running and will be retried (crash: exit code 3)",
-        "otp run: shop/c is waiting for an earlier child to become ready",
-        "otp run: shop/e is not running and will be retried (crash: no such program)",
-        "otp run: shop/f is not running and will be retried (crash: exit code 1)",
+    assert retry_notes(rows) == [
+        "shop/b is not running and will be retried (crash: exit code 3)",
+        "shop/c is waiting for an earlier child to become ready",
+        "shop/e is not running and will be retried (crash: no such program)",
+        "shop/f is not running and will be retried (crash: exit code 1)",
     ]
     assert [state_text(row, 0.0) for row in rows[2:4]] == ["waiting", "inactive"]
 

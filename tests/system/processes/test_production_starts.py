@@ -33,7 +33,7 @@ def test_a_group_that_cannot_start_raises_an_alarm_and_a_reload_repairs_it(otp, 
     write(tmp_path, group, web, node=node)
 
     started = otp("run", "-d")
-    assert started.returncode == 0
+    assert started.returncode == 1
     assert "shop/web is waiting for group" in started.stderr
     eventually((tmp_path / "alarm").exists, within=SECONDS_MAX)
 
@@ -43,18 +43,20 @@ def test_a_group_that_cannot_start_raises_an_alarm_and_a_reload_repairs_it(otp, 
     assert {row["status"] for row in json.loads(otp("ps", "--json").stdout)} == {"running"}
 
 
-def test_commands_name_the_children_that_are_retried(otp, tmp_path):
+def test_commands_fail_and_name_the_children_that_are_retried(otp, tmp_path):
     note = "shop/group/bad is not running and will be retried"
     write(tmp_path)
     assert otp("run", "-d").returncode == 0
     write(tmp_path, {"id": "group", "children": [{"id": "bad", "command": ["no-such-program"]}]})
 
     for done in (otp("reload"), otp("restart", "group")):
-        assert done.returncode == 0
+        assert done.returncode == 1
         assert note in done.stderr and note not in done.stdout
 
     otp("stop", "group")
-    assert note in json.loads(otp("start", "group", "--json").stdout)["notes"][0]
+    done = otp("start", "group", "--json")
+    assert done.returncode == 1
+    assert note in done.stderr
 
 
 def test_a_reload_names_a_new_child_whose_group_has_exited(otp, tmp_path):
