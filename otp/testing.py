@@ -61,7 +61,7 @@ from otp.core.messages import Address, wire_address
 from otp.core.network import tcp
 from otp.core.reports import Report
 from otp.core.states import pids_of
-from otp.core.system.disks import TEST_FOLDER_VARIABLE, is_on_disk
+from otp.core.system.disks import OVERLAY_VARIABLE, TEST_FOLDER_VARIABLE, is_on_disk, is_on_overlay
 from otp.core.system.requirements import check_can_start, platform_problem
 from otp.core.text import split_host_port
 from otp.durable import testing
@@ -390,8 +390,12 @@ def otp_disk_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempP
     when pytest ends.
     """
     if is_on_disk(tmp_path_factory.getbasetemp()):
-        return tmp_path_factory.mktemp("otp-disk")
-    return Path(tempfile.mkdtemp(dir=request.getfixturevalue("_otp_disk_root")))
+        folder = tmp_path_factory.mktemp("otp-disk")
+    else:
+        folder = Path(tempfile.mkdtemp(dir=request.getfixturevalue("_otp_disk_root")))
+    if is_on_overlay(str(folder)):
+        request.getfixturevalue("monkeypatch").setenv(OVERLAY_VARIABLE, "1")
+    return folder
 
 
 _USERS_ENVIRON = dict(os.environ)
@@ -415,7 +419,7 @@ def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
     it. So `otp stop --keep` affects neither other tests nor your real nodes.
     """
     nodes: list[BreakableNode] = []
-    variables = {faults.VARIABLE: "1"}
+    variables = {faults.VARIABLE: "1", OVERLAY_VARIABLE: "1"}
     # pytest may run without its plugin `tmpdir`, or without any folder that it can write to.
     with contextlib.suppress(pytest.FixtureLookupError, OSError):
         temporary = request.getfixturevalue("tmp_path_factory").getbasetemp()

@@ -19,14 +19,14 @@ from otp.core.messages import DEFAULTS
 from otp.core.protocol.frames import Failure
 from otp.core.system import trackers
 from otp.durable.fit_record import CHECKING, REFUSING
-from otp.durable.missing.messages import NO_DATA
+from otp.durable.missing.messages import HOLD_TEXTS
 from otp.durable.reporter import Reporter
 from otp.durable.rows import LATER_ID, Later
 from otp.telemetry.durable_health import UNFINISHED_IMPORT
 from otp.worker.hooks.call_hooks import active_hooks, note_failure
 from otp.worker.hooks.headers import HEADERS, Headers
 
-_OUT_OF_SERVICE = (UNFINISHED_IMPORT, NO_DATA, CHECKING, REFUSING)
+_OUT_OF_SERVICE = (UNFINISHED_IMPORT, *HOLD_TEXTS, CHECKING, REFUSING)
 """These refusals are no fault of a deferred call, so they must not use up its report."""
 
 

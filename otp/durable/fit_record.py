@@ -15,9 +15,11 @@ Names = frozenset[str]
 """Fields at any depth, each as `Class.field`."""
 
 RENAME_ADVICE = "move or delete the old value with `version` and `upgrade`"
-CHECKING = "its class is being checked against its data, since it has `protect`"
+CHECKING = "its class is being checked against its data"
+CHECKING_WITH_PROTECT = f"{CHECKING}, since it has `protect`"
+"""What the fronts of 0.9.0 and earlier search for."""
 REFUSING = "it runs no call, since"
-"""Each refusal of the check begins with one of these two texts."""
+"""Each refusal of the check begins with this text, or with `CHECKING`."""
 
 
 class Baseline(msgspec.Struct, frozen=True):

@@ -12,7 +12,6 @@ data. Everything else means that files were lost.
 from __future__ import annotations
 
 import os
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -24,7 +23,7 @@ import msgspec
 from otp.copies.copy_requests import Bookmark
 from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
-from otp.core.system.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
+from otp.core.system.disks import network_file_system, refused_file_system
 from otp.core.system.file_systems import REMEDY, MissingFeature, lock_file
 from otp.core.system.files import PUBLIC, sync, write_file
 from otp.core.tree import DurableConfig
@@ -100,6 +99,10 @@ class Layout(_Format, frozen=True, omit_defaults=True):
     """Once the data is accepted, identifies the data that it replaces: see `SeeData.replaces`."""
     bookmark: Bookmark | None = None
     """With `kubernetes`, the latest change of the records that the node has seen."""
+    hold: str = ""
+    """Why no call may run, `is_held` aside: see `missing.messages.Hold`."""
+    accepts_overlay: bool = False
+    """Whether `--init` has accepted the folder among a container's own files."""
 
 
 def log_key(number: int, shards: int) -> str:
@@ -122,12 +125,12 @@ def is_empty(config: DurableConfig) -> bool:
     return not (Path(config.dir, LAYOUT_FILE).exists() or has_logs(config))
 
 
-def awaits_data(config: DurableConfig) -> bool:
-    """Returns whether `protect` forbids calls, since nobody has accepted the folder."""
-    if not config.protect:
-        return False
+def hold_of(config: DurableConfig) -> str:
+    """Returns why no call may run on the folder, or "": see `missing.messages.Hold`."""
     layout = _saved_layout(config)
-    return layout is None or layout.is_held
+    if config.protect and (layout is None or layout.is_held):
+        return "protect"
+    return layout.hold if layout else ""
 
 
 def known_nodes(config: DurableConfig) -> tuple[str, ...]:
@@ -166,7 +169,6 @@ def open_folder(config: DurableConfig, pause: Callable[[float], object]) -> Layo
     Returns None if it is new. Raises `Stop` and OSError.
     """
     folder = Path(config.dir)
-    _check_file_system(config)
     created = [path for path in (folder, *folder.parents) if not path.exists()]
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for path in created:
@@ -186,16 +188,17 @@ def save_layout(config: DurableConfig, layout: Layout) -> None:
     write_file(folder / LAYOUT_FILE, msgspec.json.encode(layout) + b"\n", mode=PUBLIC)
 
 
-def _check_file_system(config: DurableConfig) -> None:
+def check_file_system(config: DurableConfig) -> None:
+    """Raises `Stop` for a file system that no consent can make fit."""
     if kind := refused_file_system(config.dir):
         remedy = "choose a `dir` on a disk"
         if "PYTEST_CURRENT_TEST" in os.environ:
             remedy += ", such as the fixture `otp_disk_path`"
         refuse(config, f"it is in RAM ({kind}), so a reboot would delete all data", remedy)
-    if file_system_of(config.dir) in OVERLAY_FILE_SYSTEMS:
-        # No error and no Python warning: tests often run in containers, with warnings as errors.
-        problem = "it is on an overlay, so removing the container would delete all data"
-        print(f"folder {config.dir}: {problem}; mount a volume there", file=sys.stderr)
+    for name, path in (("dir", config.dir), ("records_file", config.records_file)):
+        if path and (kind := network_file_system(path)):
+            problem = f"its `{name}` is on a network file system ({kind}), which can corrupt it"
+            refuse(config, problem, "move it to a local disk or a block volume")
 
 
 def _repair(config: DurableConfig) -> str:

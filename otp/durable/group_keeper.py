@@ -166,7 +166,7 @@ class GroupKeeper(Coordinator):
             self._etcd = etcd_members.MemberWatch(store, GROUP_MESSAGES)
 
     def _open_what_is_allowed(self) -> None:
-        """Under `protect`, neither the folder nor a `records_file` is created unasked."""
+        """While data is missing, neither the folder nor a `records_file` is created unasked."""
         if not self._data.is_open and self._data.may_open():
             self._open_folder()
         file = self._config.records_file
@@ -356,7 +356,10 @@ class GroupKeeper(Coordinator):
             self._data.try_to_save(bookmark=self._bookmark)
 
     def _find_group(self) -> str:
-        """A protected node without a folder founds no group, but one that exists may refill it."""
+        """A node whose data is missing founds no group, but one that exists may refill it."""
+        if self._data.needs_overlay_consent:
+            self._data.set_missing(True)
+            return ""
         stored = self.records.changes(0) if self._has_store else None
         if stored is None or (group := self._fitting_group(stored)) is None:
             self._data.set_missing(True)

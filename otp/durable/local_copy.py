@@ -25,7 +25,7 @@ from otp.durable.cluster.writer_monitor import WriterWatch
 from otp.durable.deferred_sender import DeferredSender
 from otp.durable.folder import (
     GROUP_MESSAGES,
-    awaits_data,
+    hold_of,
 )
 from otp.durable.requests import ResumeShard
 from otp.durable.rows import Calls, Retry
@@ -96,8 +96,7 @@ class RunningCopy(msgspec.Struct, kw_only=True):
     def handle_call(self, request: _Request, sender: From[Any]) -> Any:
         commands = self.copy.commands
         if isinstance(request, Calls):
-            if commands.no_data and not awaits_data(self.config):
-                commands.no_data = ""
+            self.review_hold()
             commands.handle(request, sender)
             return NoReply
         match request:
@@ -109,6 +108,13 @@ class RunningCopy(msgspec.Struct, kw_only=True):
                 return self._stats()
             case ResumeShard():
                 return commands.snapshots.resume(request.id)
+
+    def review_hold(self) -> None:
+        """Lets calls run once the folder is accepted."""
+        commands = self.copy.commands
+        # After a late mount, `durable.json` belongs to another log than the open one.
+        if commands.no_data and not hold_of(self.config) and not self.copy.store.is_deleted:
+            commands.no_data = ""
 
     def _stats(self) -> CopyStats:
         table = self.copy.table

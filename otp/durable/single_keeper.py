@@ -35,7 +35,7 @@ from otp.worker.rights import Rights
 POLL_SECONDS = 60.0
 """How often the records are checked. No other process changes them."""
 MOUNT_SECONDS = 1.0
-"""How often a protected child without data checks whether its volume has been mounted."""
+"""How often a child without data checks whether its volume has been mounted."""
 
 
 class SingleKeeper(Coordinator):
@@ -112,9 +112,8 @@ class SingleKeeper(Coordinator):
         if is_older:
             data.try_to_save(id=token_hex(8))
         data.compare(data.layout.id, is_trusted=is_older)
-        if config.protect:  # the shards may be waiting
-            for number in range(config.shards):
-                self.send(f"{self._child}/{number}", StartCopy(log_key(number, config.shards)))
+        for number in range(config.shards):  # the shards may be waiting
+            self.send(f"{self._child}/{number}", StartCopy(log_key(number, config.shards)))
 
     def _open_records(self, config: DurableConfig, *, is_new: bool) -> None:
         file = Path(config.dir, RECORDS_FILE)

@@ -16,7 +16,10 @@ UNFINISHED_IMPORT = (
 )
 CANNOT_SCRUB = "cannot rewrite its file"
 MISMATCH_ADVICE = "Fix the class, or override the check with `otp durable {} --accept-class`"
-OTHER_DATA = "its data is missing: this node has seen other data than its folder has now"
+ON_OVERLAY = "the child's folder is on an overlay, so removing the container would delete all data"
+OVERLAY_REMEDY = (
+    "mount a volume there, or accept that loss with `otp durable {} --init` or `protect: false`"
+)
 RECORDS_LOST = "it was deleted, replaced, or restored from a backup, so no copy may take over"
 DATA_REMEDY = (
     "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"
@@ -90,15 +93,17 @@ class Health(msgspec.Struct, frozen=True):
     data: DataState = "present"
     round_trip: float = 0.0
     """The seconds in which the most distant copy replies to `node`."""
+    hold: str = ""
+    """Why the child runs no call on its folder: see `otp.durable.missing.messages.Hold`."""
 
     @property
     def waits_for_data(self) -> bool:
-        return self.data in ("missing", "held")
+        return self.data in ("missing", "held") or bool(self.hold)
 
     def problems(self) -> list[str]:
         """Returns why a writer or a copy is missing, with one line for all equal shards."""
         if self.waits_for_data:
-            return ["it has `protect`, and runs no calls without its data"]
+            return [ON_OVERLAY if self.hold == "overlay" else "it runs no calls without its data"]
         found: dict[str, list[str]] = {}
         for shard in self.shards:
             if problem := "; ".join(self._problems_of(shard)):

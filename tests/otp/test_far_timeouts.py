@@ -168,7 +168,7 @@ def test_each_attempt_of_a_backup_allows_a_longer_pause(
 ) -> None:
     monkeypatch.setattr(live, "time", Clock())
     monkeypatch.setattr(live, "answering_shards", lambda *_: [live.ShardId("bank", 0)])
-    monkeypatch.setattr(archive, "standing_warnings", lambda *_: b"")
+    monkeypatch.setattr(archive, "gaps_in", lambda *_: {})
     timeouts = []
 
     def call(address: str, request: Any, timeout: float) -> None:

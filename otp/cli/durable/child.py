@@ -26,7 +26,7 @@ from otp.core.requests import NodeInfo, ProcessInfo
 from otp.core.tree import FRONT
 from otp.durable.missing.messages import no_data
 from otp.durable.requests import OLDER_NODE, why_refused
-from otp.telemetry.durable_health import OTHER_DATA, GetHealth, Health
+from otp.telemetry.durable_health import GetHealth, Health
 
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
@@ -109,14 +109,11 @@ def chosen_child(arguments: argparse.Namespace, *, needs_data: bool = True) -> I
 
 def _check_data(child: Child) -> None:
     try:
-        state = child.ask(GetHealth()).data
+        health = child.ask(GetHealth())
     except OtpError:  # the action itself will report this
         return
-    address = child.address
-    if state == "other":
-        warn(f"{address}: {OTHER_DATA}. This command covers only the present folder")
-    elif state != "present":
-        raise OtpError(no_data(address))
+    if health.data != "present":
+        raise OtpError(no_data(child.address, health.hold or health.data))
 
 
 def target_of(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> Selection:

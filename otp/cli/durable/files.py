@@ -11,12 +11,13 @@ from functools import partial
 
 import msgspec
 
-from otp.cli.command import add_notes, connection_to, print_answer, prose
+from otp.cli.command import FAILURE, OK, add_notes, complain, connection_to, print_answer, prose
 from otp.cli.durable.check import warn_of_mismatches
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.run_options import RunOptions
+from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
 from otp.core.system.files import sync_output
 from otp.durable.backup import archive
@@ -24,6 +25,8 @@ from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import Counts, lines_of
 from otp.durable.backup.live import Call
+
+_NO_CHILD = "this node has no durable child; choose another with --name"
 
 
 def export(arguments: argparse.Namespace) -> None:
@@ -50,35 +53,47 @@ def load(arguments: argparse.Namespace) -> None:
         warn_of_mismatches(arguments, [child.address])
 
 
-def back_up(arguments: argparse.Namespace) -> None:
-    with _all_children(arguments) as (call, children, declared):
-        saved = archive.back_up(call, children, arguments.backup, declared)
+def back_up(arguments: argparse.Namespace) -> int:
+    with connection_to(arguments.run_dir) as control, _calling(arguments) as call:
+        children, stopped = durable.all_children(control)
+
+        def expected() -> list[str]:
+            now_running, now_stopped = durable.all_children(control)
+            declared = durable.declared_children(control)
+            return [*now_running, *declared, *map(_address, (*stopped, *now_stopped))]
+
+        if not (children or expected()):
+            raise OtpError(_NO_CHILD)
+        saved = archive.back_up(call, [*children], arguments.backup, expected)
     pause = f"calls paused for {saved.pause * 1000:.0f} ms"
-    _print_summary(arguments, saved, f"saved {arguments.backup}; {pause}")
+    _print_summary(arguments, saved, f"saved {saved.file}; {pause}")
 
     doubts = []
-    for child in saved.lacks_children:
-        if child in declared:
-            way_out = "restart the node to start it again, or remove it from the tree"
-            doubts.append(f"this backup lacks {child}, which is not running; {way_out}")
-        else:
+    if not saved.problems:
+        for child in saved.lacks_children:
             doubts.append(f"this backup lacks {child}, which was in the file that it replaces")
-    for child in saved.unchecked:
-        doubts.append(f"could not check whether the data of {child} is missing; see `otp status`")
     for child in saved.other_data:
         doubts.append(f"{child} has another data folder than at the earlier backup")
-    if saved.lacks_data:
-        kept = f", so the earlier backup is kept as {saved.kept}" if saved.kept else ""
-        warn(f"the data of {', '.join(saved.missing_data)} is missing{kept}; see `otp status`")
-    elif saved.kept:
+    if saved.kept:
         doubts.append(f"the earlier file may hold more, so it is kept as {saved.kept}")
     add_notes(arguments, *(f"warning: {doubt}" for doubt in doubts))
+
+    if saved.problems:
+        outcome = f"the backup is incomplete, so it is saved as {saved.file}"
+        problems = "; ".join(saved.problems)
+        return complain(FAILURE, f"otp durable: {outcome}, not as {arguments.backup}: {problems}")
+    return OK
+
+
+def _address(path: str) -> str:
+    return path.partition("/")[2]
 
 
 def restore(arguments: argparse.Namespace) -> None:
     with connection_to(arguments.run_dir) as control:
         declared, _ = declared_by(control, as_started=False)
-    with _all_children(arguments) as (call, children, _):
+        children = _all_running(control)
+    with _calling(arguments) as call:
         summary = archive.restore(call, children, arguments.restore, arguments.without or ())
     for path, counts in summary.left_out.items():
         warn(f"left out {path}, which is no durable child of this node ({counts})")
@@ -87,7 +102,7 @@ def restore(arguments: argparse.Namespace) -> None:
             add_notes(arguments, f"warning: this backup lacks {child}, so that was not restored")
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
     if summary.lacks_data:
-        warn("this backup was made while data was missing; look for a *.kept-* file beside it")
+        warn("this backup was made while data was missing; look for a whole one beside it")
     warn_of_mismatches(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(
@@ -96,23 +111,23 @@ def restore(arguments: argparse.Namespace) -> None:
         )
 
 
-@contextmanager
-def _all_children(arguments: argparse.Namespace) -> Iterator[tuple[Call, list[str], list[str]]]:
-    """Yields a way to call the node, its running durable children, and its declared ones."""
-    with connection_to(arguments.run_dir) as control:
-        children, stopped = durable.all_children(control)
-        declared = durable.declared_children(control)
+def _all_running(control: ControlConnection) -> list[str]:
+    """Returns the durable children. Raises OtpError if there is none, or if one is stopped."""
+    children, stopped = durable.all_children(control)
     if not children:
-        stopped += declared
+        stopped += durable.declared_children(control)
     if stopped:
         text = f"{stopped[0]} has durable data, but is not running"
         raise OtpError(f"{text}; start it, since a backup covers all durable children")
     if not children:
-        raise OtpError("this node has no durable child; choose another with --name")
+        raise OtpError(_NO_CHILD)
+    return [*children]
 
+
+@contextmanager
+def _calling(arguments: argparse.Namespace) -> Iterator[Call]:
     with closing(client_of(arguments)) as client:
-        call = partial(client.call, timeout=arguments.timeout or SHARD_SECONDS)
-        yield call, [*children], declared
+        yield partial(client.call, timeout=arguments.timeout or SHARD_SECONDS)
 
 
 def _print_summary(arguments: argparse.Namespace, summary: archive.Summary, last: str) -> None:

@@ -10,7 +10,7 @@ from otp.cli.command import print_answer, prose
 from otp.cli.durable.child import POLL_SECONDS, Child, chosen_child, warn
 from otp.core.errors import OtpError
 from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus
-from otp.telemetry.durable_health import Health
+from otp.telemetry.durable_health import ON_OVERLAY, Health
 
 GROUP_SECONDS = 10.0
 """How long the command waits for other nodes, which may not have been started yet."""
@@ -19,7 +19,7 @@ GROUP_SECONDS = 10.0
 def init(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments, needs_data=False) as child:
         path = child.path
-        before = child.ask(GetDataStatus()).state
+        before = child.ask(GetDataStatus())
         deadline = time.monotonic() + child.seconds
         while problem := _create_and_accept(child):
             if time.monotonic() >= deadline:
@@ -33,8 +33,10 @@ def init(arguments: argparse.Namespace) -> None:
         raise OtpError(f"{path} does not serve calls: {problem}; see `otp logs {path}`")
     if not _has_writers(health):
         warn(f"{path} does not serve calls yet: {problem}")
+    if before.hold == "overlay":
+        warn(f"{path}: {ON_OVERLAY}; you have accepted that, unless you mount a volume there")
     keys = sum(shard.keys for shard in health.shards)
-    has_changed = before != "present"
+    has_changed = before.state != "present"
     line = f"initialised {path}" if has_changed else f"{path} is already initialised"
     print_answer(arguments, {"changed": has_changed, "keys": keys}, *prose(f"{line}; keys: {keys}"))
 

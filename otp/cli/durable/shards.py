@@ -22,7 +22,7 @@ from otp.cli.durable.child import chosen_child, table, target_of
 from otp.client.control import durable, view
 from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
-from otp.telemetry.durable_health import DATA_REMEDY, Health
+from otp.telemetry.durable_health import DATA_REMEDY, OVERLAY_REMEDY, Health
 
 LINES_AT_ONCE = 1000
 """So many keys are printed together."""
@@ -42,9 +42,12 @@ def show(arguments: argparse.Namespace) -> None:
         path, problems = target.row.path, health.problems()
         fields = msgspec.to_builtins(health)
         del fields["round_trip"]  # a rough guess for timeouts, which a busy shard distorts
+        del fields["hold"]  # `problems` has it in words
         answers.append({"path": path, **fields, "problems": problems})
         texts = (*problems, health.note, *_data_remarks(health))
-        if health.data != "present":
+        if health.hold == "overlay":
+            texts += (OVERLAY_REMEDY.format(path),)
+        elif health.data != "present":
             texts += (f"its data is missing; {DATA_REMEDY.format(path)}",)
         remarks = [view.one_line(text, None) for text in texts if text]
         lines += ["", path, *_shard_table(health), *prose(*remarks)]

@@ -1,4 +1,4 @@
-"""Detects file systems that do not survive a reboot."""
+"""Detects file systems that would lose or corrupt saved data."""
 
 from __future__ import annotations
 
@@ -10,6 +10,12 @@ from typing import Final
 RAM_FILE_SYSTEMS: Final = frozenset({"tmpfs", "ramfs", "devtmpfs", "hugetlbfs"})
 OVERLAY_FILE_SYSTEMS: Final = frozenset({"overlay", "fuse.fuse-overlayfs", "aufs"})
 """Those of a container's own files, which are deleted with the container."""
+NETWORK_FILE_SYSTEMS: Final = frozenset({"nfs", "nfs4", "cifs", "smb3"})
+"""LMDB and SQLite's WAL mode need locks and shared memory maps that these lack."""
+OVERLAY_VARIABLE: Final = "OTP_ACCEPT_OVERLAY"
+"""The environment variable that tells a durable child that its data may be lost with a container.
+The fixtures set it, and so does `protect: false`. It is no field of `DurableConfig`, which older
+nodes unpickle by position."""
 TEST_FOLDER_VARIABLE: Final = "OTP_TEST_FOLDER"
 """The environment variable in which `otp_start` names pytest's temporary folder if that is in RAM.
 It is no general switch, so a node that inherits it by mistake still protects real data."""
@@ -43,6 +49,23 @@ def refused_file_system(path: str) -> str:
         return ""
     kind = file_system_of(path)
     return kind if kind in RAM_FILE_SYSTEMS else ""
+
+
+def is_on_overlay(path: str) -> bool:
+    """Returns whether `path` is among a container's own files, but not a temporary one."""
+    return file_system_of(path) in OVERLAY_FILE_SYSTEMS and not _is_temporary(path)
+
+
+def network_file_system(path: str) -> str:
+    """Returns the file system type of `path` if it is remote and not temporary, else ""."""
+    kind = file_system_of(path)
+    return kind if kind in NETWORK_FILE_SYSTEMS and not _is_temporary(path) else ""
+
+
+def _is_temporary(path: str) -> bool:
+    # Not `tempfile.gettempdir`: on a read-only root, that returns the working directory.
+    chosen = filter(None, map(os.environ.get, ("TMPDIR", "TEMP", "TMP")))
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(next(chosen, "/tmp")))
 
 
 def is_on_disk(path: str | os.PathLike[str]) -> bool:

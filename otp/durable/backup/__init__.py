@@ -9,5 +9,6 @@ export     reads the folders of stopped nodes
 importing  fills the shards of running children
 live       reads the snapshots of running children
 archive    the format of a backup
+gaps       finds out what a backup would lack
 earlier    keeps the file that a backup replaces, if that may hold more
 """

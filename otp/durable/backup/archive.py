@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial, reduce
 from io import SEEK_END, BufferedReader, BufferedWriter
@@ -22,16 +22,9 @@ import msgspec
 from otp.core.errors import OtpError
 from otp.core.tree import FRONT
 from otp.durable.backup import live
-from otp.durable.backup.earlier import (
-    MISSING_DATA,
-    UNCHECKED,
-    children_with,
-    contents_of,
-    data_ids,
-    keep_earlier,
-    standing_warnings,
-)
+from otp.durable.backup.earlier import contents_of, data_ids, keep_earlier
 from otp.durable.backup.export import replacing
+from otp.durable.backup.gaps import MISSING_DATA, Gap, absent, comment_for, gaps_in, incomplete_name
 from otp.durable.backup.importing import Source, restore_together
 from otp.durable.backup.lines import Counts, lines_of
 from otp.durable.fit_record import Baseline
@@ -86,26 +79,72 @@ class Saved(Summary):
     missing_data: list[str] = []
     other_data: list[str] = []
     """The children that had another data folder when the replaced file was made."""
+    file: str = ""
+    """The name of the new file. It is another one than requested if there are `problems`."""
+    problems: list[str] = []
+    """Why the backup is incomplete."""
+
+
+class _TreeChanged(Exception):
+    """A durable child has appeared while the others were saved."""
 
 
 def back_up(
-    call: live.Call, children: Sequence[str], path: str, declared: Collection[str] = ()
+    call: live.Call,
+    children: Sequence[str],
+    path: str,
+    expected: Callable[[], Collection[str]] = tuple,
 ) -> Saved:
-    """Replaces the file once a restore can read the new one. Raises OtpError.
+    """Saves the running `children`. Only a whole backup gets the name `path`. Raises OtpError.
 
-    `declared` are the durable children of the declared tree, whether they run or not.
+    `expected` returns the durable children that the node has now, whether they run or not.
     """
+
+    def absent_children() -> dict[str, Gap]:
+        return {child: absent(child) for child in expected() if child not in children}
+
+    def require_same_tree() -> None:
+        """While a reload moves a child, that child is neither declared nor running."""
+        for child in absent_children():
+            text = f"{child} was added or moved during the backup; repeat this command"
+            gaps[child] = Gap("absent", text)
+        if gaps:
+            raise _TreeChanged
+
+    try:
+        gaps = absent_children() | gaps_in(call, children)
+        if not gaps:
+            with suppress(_TreeChanged):
+                return _write(call, children, path, {}, require_same_tree)
+
+        rest = [one for one in children if one not in gaps or gaps[one].kind == "unchecked"]
+        if not rest:
+            raise OtpError("; ".join(gap.text for gap in gaps.values()))
+        return _write(call, rest, incomplete_name(path), gaps, lambda: None)
+    except OtpError as error:
+        raise OtpError(f"no backup was made: {error}") from None
+
+
+def _write(
+    call: live.Call,
+    children: Sequence[str],
+    path: str,
+    gaps: dict[str, Gap],
+    last_check: Callable[[], None],
+) -> Saved:
+    """Replaces the file once a restore can read the new one. Raises OtpError."""
     attempts = count()
 
     def attempt() -> Saved:
         file.seek(0)
         file.truncate()
         with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
-            archive.comment = standing_warnings(call, children)
+            archive.comment = comment_for(gaps)
             summary = _fill(archive, call, children, failures=next(attempts))
             ids = data_ids(call, children)
             for child, id in ids.items():
                 archive.getinfo(f"{child}.jsonl").comment = id
+        last_check()
 
         earlier = contents_of(path)
         other_data = earlier.with_other_data(ids)
@@ -114,11 +153,13 @@ def back_up(
             summary.children,
             summary.pause,
             lacks_data=_lacks_data(archive),
-            lacks_children=sorted({*declared, *earlier.children} - {*children}),
-            unchecked=children_with(UNCHECKED, archive.comment),
-            missing_data=children_with(MISSING_DATA, archive.comment),
+            lacks_children=sorted({*gaps, *earlier.children} - {*children}),
+            unchecked=[child for child, gap in gaps.items() if gap.kind == "unchecked"],
+            missing_data=[child for child, gap in gaps.items() if gap.kind == "missing_data"],
             other_data=other_data,
-            kept=keep_earlier(path, archive.comment, children, has_other_data=bool(other_data)),
+            kept=keep_earlier(path, children, has_other_data=bool(other_data)),
+            file=path,
+            problems=[gap.text for gap in gaps.values()],
         )
 
     def read_back(written: BinaryIO) -> None:
@@ -133,10 +174,8 @@ def back_up(
     try:
         with replacing(path, read_back) as file:
             return live.with_attempts(attempt)
-    except OtpError as error:
-        raise OtpError(f"no backup was made: {error}") from None
     except OSError as error:
-        text = f"no backup was made: cannot write {path}: {error.strerror}"
+        text = f"cannot write {path}: {error.strerror}"
         raise OtpError(f"{text}; check that disk, or choose another") from None
 
 

@@ -14,7 +14,7 @@ import gzip
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import sha256
 from typing import Any, BinaryIO
@@ -23,7 +23,7 @@ from otp.client.keys import CountShards
 from otp.core.errors import OtpError, Undecodable
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
 from otp.durable.fit_record import Baseline
-from otp.durable.missing.messages import AcceptData, CreateData, is_no_data
+from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus, is_no_data, no_data
 from otp.durable.requests import (
     OLDER_NODE,
     BeginImport,
@@ -156,7 +156,7 @@ def _state_of(source: Source, shard: int) -> ImportState:
 
 
 def _accept(source: Source) -> None:
-    """Ends the wait for missing data, or the warning. An older node has neither."""
+    """Ends the wait for missing data. An older node has none."""
     try:
         problem = source.ask(AcceptData())
     except OtpError as error:
@@ -165,8 +165,18 @@ def _accept(source: Source) -> None:
         raise OtpError(problem)
 
 
+def _refuse_overlay(source: Source) -> None:
+    """An import accepts its folder, but whoever restores data hardly means to lose it."""
+    with suppress(Undecodable):  # an older node holds no overlay
+        if source.ask(GetDataStatus()).hold == "overlay":
+            raise _Refused(no_data(source.child, "overlay"))
+
+
 def _begin(sources: Sequence[Source], digest: str) -> _States:
     """Takes the shards out of service, except those that have finished. Returns all of them."""
+    for source in sources:
+        _refuse_overlay(source)
+
     states: _States = {
         (source, shard): _state_of(source, shard)
         for source in sources

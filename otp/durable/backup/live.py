@@ -32,7 +32,7 @@ class Hopeless(OtpError):
 
 
 class NoData(Hopeless):
-    """A protected child is waiting for its data."""
+    """A child is waiting for its data."""
 
 
 class ShardId(NamedTuple):

@@ -95,7 +95,7 @@ def _waits_for_data(child: str, call: Call) -> bool:
     """Such a child has nothing to check yet. Its shards check the data when that arrives."""
     with suppress(OtpError):
         status = call(f"{child}/{FRONT}", GetDataStatus(), timeout=OPTIONAL_SECONDS_MAX)
-        return status.state in ("missing", "held")
+        return status.state in ("missing", "held") or bool(status.hold)
     return False
 
 

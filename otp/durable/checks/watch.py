@@ -22,7 +22,14 @@ from otp.durable.checks.background import BackgroundCheck
 from otp.durable.checks.fingerprint import fingerprint_of
 from otp.durable.cluster.health import CopyStats, GetStats
 from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
-from otp.durable.fit_record import CHECKING, REFUSING, FitRecord, FitStats, Scan
+from otp.durable.fit_record import (
+    CHECKING,
+    CHECKING_WITH_PROTECT,
+    REFUSING,
+    FitRecord,
+    FitStats,
+    Scan,
+)
 from otp.durable.folder import known_nodes
 from otp.durable.rows import ShardNotes
 from otp.durable.shard_copy import ShardCopy
@@ -239,7 +246,7 @@ class FitWatch:
             if now < self._refuse_at:
                 self.delay = self.refusal
         elif self._copy.table.notes.is_restoring:  # the restore's last step must not queue
-            self.refusal = CHECKING
+            self.refusal = CHECKING_WITH_PROTECT if self._config.protect else CHECKING
         else:
             self.delay = CHECKING
         if self._copy.commands.writes and not record.is_pending:

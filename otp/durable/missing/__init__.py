@@ -2,12 +2,14 @@
 
 A child is in one of four states (`otp.telemetry.durable_health.DataState`):
 
-    missing   it has `protect`, and no folder. It creates nothing, and its front refuses all calls
-    held      it has `protect`, and a new folder. Its writers take only the steps of an import
-    other     it serves, but its node remembers other data for it (`otp.node.monitoring.seen_data`)
+    missing   it has no folder, and may not create one. Its front refuses all calls
+    held      it has a folder that nobody has accepted. Its writers take only the steps of an import
+    other     the same, since its node remembers other data for it (`otp.node.monitoring.seen_data`)
     present   all is well
 
-`CreateData` leads from `missing` to `held`, and `AcceptData` from `held` or `other` to `present`.
+A child creates its folder unasked only at a true first start: see `messages.Hold` for the others.
+
+`CreateData` leads from `missing` to `held` or `other`, and `AcceptData` from there to `present`.
 `--init` sends both. An import takes all shards out of service in between, so that no call ever
 finds the child empty, wherever the command is interrupted.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Any
 
@@ -10,10 +11,18 @@ from msgspec.structs import replace
 from otp.core.errors import Undecodable
 from otp.core.messages import NODE
 from otp.core.requests import SeeData
+from otp.core.system.disks import OVERLAY_VARIABLE, is_on_overlay
 from otp.core.tree import FRONT, DurableConfig
-from otp.durable.folder import Layout, is_empty, open_folder, refusing_os_errors, save_layout
-from otp.durable.missing.messages import DataStatus, no_data
-from otp.telemetry.durable_health import DATA_REMEDY, OTHER_DATA, DataState
+from otp.durable.folder import (
+    Layout,
+    check_file_system,
+    is_empty,
+    open_folder,
+    refusing_os_errors,
+    save_layout,
+)
+from otp.durable.missing.messages import DataStatus, Hold, no_data
+from otp.telemetry.durable_health import DataState
 from otp.worker.gen_server import GenServer
 
 NODE_SECONDS = 60.0
@@ -34,11 +43,25 @@ class DataGuard:
         self.is_open = False
         self.is_new = True
         self.status = DataStatus()
+        check_file_system(config)
 
     def may_open(self) -> bool:
         """Returns whether the folder may be opened without anyone's consent."""
         with refusing_os_errors(self._config):
-            return not (self._config.protect and is_empty(self._config))
+            return not (is_empty(self._config) and self._hold_without_folder())
+
+    def _hold_without_folder(self) -> Hold:
+        if self.needs_overlay_consent:
+            return "overlay"
+        if self._config.protect:
+            return "protect"
+        return "other" if self._remembers_data() else ""
+
+    @property
+    def needs_overlay_consent(self) -> bool:
+        """Looks each time, since a volume may be mounted late."""
+        has_consent = self.layout.accepts_overlay or os.environ.get(OVERLAY_VARIABLE)
+        return not has_consent and is_on_overlay(self._config.dir)
 
     def open(self) -> None:
         """Creates the folder if necessary, and locks it."""
@@ -73,18 +96,32 @@ class DataGuard:
 
     def set_missing(self, is_missing: bool) -> None:
         """For a folder that is not open. Its data is not missing if other nodes can refill it."""
-        self._publish(DataStatus("missing" if is_missing else "present"))
+        if is_missing:
+            self._publish(DataStatus("missing", hold=self._hold_without_folder()))
+        else:
+            self._publish(DataStatus())
 
     def compare(self, id: str, *, is_trusted: bool = False) -> None:
         """Compares the data in the folder with what the node remembers."""
         earlier = self._see(id, self.layout.accepted)
         if earlier and is_trusted:
             earlier = self._see(id, earlier)
-        state: DataState = "other" if earlier else "present"
-        if self.layout.is_held and self._config.protect:
-            state = "held"
+
+        state: DataState = "present"
+        hold: Hold = ""
+        if self.needs_overlay_consent:
+            state, hold = "held", "overlay"
+        elif self.layout.is_held and self._config.protect:
+            state, hold = "held", "protect"
+        elif earlier:
+            state, hold = "other", "other"
+
+        # The shards read this from the folder. They start later, so no call comes before it.
+        for_shards = "" if hold == "protect" else hold
+        if for_shards != self.layout.hold:
+            self.save(hold=for_shards)
         is_accepted = state == "present" and self.layout.accepted is not None
-        self._publish(DataStatus(state, id, is_accepted, earlier))
+        self._publish(DataStatus(state, id, is_accepted, earlier, hold))
 
     def release(self) -> None:
         """Lets the shards of a held folder run calls."""
@@ -92,11 +129,12 @@ class DataGuard:
         self.compare(self.status.id)
 
     def accept(self) -> None:
-        """Both the folder and the node save this, so that one full disk does not matter."""
+        """The folder saves this too, in case the node cannot write to its state folder."""
         id = self.status.id
         earlier = self.status.earlier or self.layout.accepted or 0
-        if self.layout.is_held:
-            self.save(is_held=False, accepted=earlier)
+        if self.layout.is_held or self.layout.hold:
+            accepts_overlay = self.layout.accepts_overlay or self.layout.hold == "overlay"
+            self.save(is_held=False, hold="", accepts_overlay=accepts_overlay, accepted=earlier)
         else:
             self.try_to_save(accepted=earlier)
         self._see(id, earlier)
@@ -109,11 +147,16 @@ class DataGuard:
         except Undecodable:  # the node was started before otp was upgraded
             return 0
 
+    def _remembers_data(self) -> bool:
+        request = SeeData(self._server.path, "", None)
+        try:
+            return bool(self._server.call(NODE, request, timeout=NODE_SECONDS))
+        except (Undecodable, ValueError):  # an older node: `compare` holds the folder
+            return False
+
     def _publish(self, status: DataStatus) -> None:
-        if status.state == "missing" != self.status.state:
-            self._log(f"folder {self._config.dir}: {no_data(self._child)}")
-        elif status.state == "other" != self.status.state:
-            self._log(f"warning: {OTHER_DATA}; {DATA_REMEDY.format(self._child)}")
+        if status.hold not in ("", self.status.hold):
+            self._log(f"folder {self._config.dir}: {no_data(self._child, status.hold)}")
         self.status = status
         self._server.cast(f"{self._child}/{FRONT}", status)
 

@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+from typing import Literal, TypeAlias
+
 from otp.core.errors import Undecodable
 from otp.core.messages import Message, Request
-from otp.telemetry.durable_health import DATA_REMEDY, DataState
+from otp.telemetry.durable_health import DATA_REMEDY, ON_OVERLAY, OVERLAY_REMEDY, DataState
+
+Hold: TypeAlias = Literal["", "protect", "other", "overlay"]
+"""Why a child runs no call: it has `protect` and no accepted folder, its node remembers other data,
+or its folder is among a container's own files."""
 
 NO_DATA = "the child has `protect`, and its data is missing"
+OTHER_DATA = "the child's data is missing: its node has seen other data than its folder has now"
+HOLD_TEXTS = (NO_DATA, OTHER_DATA, ON_OVERLAY)
+"""Each refusal of `no_data` begins with one of these."""
 
 
-def no_data(child: str) -> str:
-    """Returns why a child that is `missing` or `held` refuses a call."""
-    return f"{NO_DATA}; {DATA_REMEDY.format(child)}"
+def no_data(child: str, hold: str = "protect") -> str:
+    """Returns why a child refuses a call, for a `Hold`."""
+    if hold == "overlay":
+        return f"{ON_OVERLAY}; {OVERLAY_REMEDY.format(child)}"
+    return f"{OTHER_DATA if hold == 'other' else NO_DATA}; {DATA_REMEDY.format(child)}"
 
 
 def is_no_data(error: Undecodable) -> bool:
-    return error.problem.startswith(NO_DATA)
+    return error.problem.startswith(HOLD_TEXTS)
 
 
 class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
@@ -26,6 +37,8 @@ class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
     is_accepted: bool = False
     earlier: int = 0
     """In the state `other`: the reply to `SeeData`."""
+    hold: Hold = ""
+    """Empty in the state `present`, and from versions up to 0.9.0."""
 
 
 class GetDataStatus(Request[DataStatus], frozen=True, tag="otp.GetDataStatus"):
@@ -42,7 +55,10 @@ class CreateData(Request[None], frozen=True, tag="otp.CreateData"):
 
 
 class AcceptData(Request[str], frozen=True, tag="otp.AcceptData"):
-    """Declares the present data to be the right one. Returns why it cannot do so yet, or ""."""
+    """Declares the present data to be the right one. Returns why it cannot do so yet, or "".
+
+    It also accepts an overlay, but only on the node that gets it.
+    """
 
 
 DataRequest = CreateData | AcceptData | GetDataStatus

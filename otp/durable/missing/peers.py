@@ -1,7 +1,7 @@
 """Makes one `--init`, restore or import count for all nodes of a group.
 
 A node trusts only the replies to its own requests, since network clients can also send it messages.
-It keeps asking while it is `held` or warns, so it catches up after it has been away.
+It keeps asking while it is `held` or `other`, so it catches up after it has been away.
 """
 
 from __future__ import annotations
@@ -51,9 +51,11 @@ class DataPeers:
             reply = DataStatus("present", own.id)
         if not (isinstance(reply, DataStatus) and own.id and reply.id == own.id):
             return
+        if own.hold == "overlay":
+            return  # another node's consent says nothing about this node's disk
         if reply.is_accepted:
             self._guard.accept()
-        elif own.state == "held" != reply.state:
+        elif own.state == "held" and reply.state == "present":
             self._guard.release()
 
     def _addresses(self, nodes: Iterable[str]) -> dict[str, str]:

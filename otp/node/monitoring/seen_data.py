@@ -39,7 +39,7 @@ class SeenData:
 
     def see(self, request: SeeData) -> int:
         """Returns the reply. Raises ValueError."""
-        if not request.id.isalnum() or len(request.id) > ID_CHARS_MAX:
+        if (request.id and not request.id.isalnum()) or len(request.id) > ID_CHARS_MAX:
             raise ValueError(f"the id of data must be at most {ID_CHARS_MAX} letters or digits")
         child = request.keeper.rpartition("/")[0]
         entry = f"{request.id} {child}"
@@ -47,7 +47,7 @@ class SeenData:
             return 0
         others = [key for key in self._seen if key.partition(" ")[2] == child]
         since = max((self._seen[key] for key in others), default=0)
-        if since and since != request.replaces:
+        if not request.id or (since and since != request.replaces):
             return since
         for key in others:
             del self._seen[key]

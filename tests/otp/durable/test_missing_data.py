@@ -1,4 +1,4 @@
-"""A missing or empty folder is not a first start: the warning, `protect` and `--init`."""
+"""A missing or empty folder is not a first start: the node's memory, `protect` and `--init`."""
 
 import errno
 import json
@@ -91,7 +91,7 @@ def restart(node, change):
 # ---------------------------------------------------------------- by default
 
 
-def test_an_empty_folder_is_a_warning_and_the_good_backup_survives(run, tmp_path):
+def test_a_child_without_its_data_runs_no_call_and_the_good_backup_survives(run, tmp_path):
     volume = tmp_path / "volume"
     file = tmp_path / "nightly.zip"
     node = run()
@@ -103,27 +103,30 @@ def test_an_empty_folder_is_a_warning_and_the_good_backup_survives(run, tmp_path
     shutil.rmtree(volume)
 
     node = run()
+    assert_refuses(node)
     assert warns(node)
-    assert node.status().ok
-    wait_for(lambda: "created the folder" in on(node, "logs").stdout)
-    first = json.loads(on(node, "durable", "--backup", file, "--json").stdout)
-    restart(node, lambda: shutil.rmtree(volume))
-    assert on(node, "durable", "--backup", file).returncode == 0
-    (kept,) = tmp_path.glob("nightly.kept-*.zip")
-    assert first["kept"] == str(kept)
-    assert kept.read_bytes() == good != file.read_bytes()
+    assert not node.status().ok
+    is_one_line(on(node, "durable", "--backup", file), 1, "--init")
+    assert file.read_bytes() == good
+    assert not volume.exists()
 
-    assert "only the present folder" in on(node, "durable", "accounts", "--keys").stderr
-
-    durable(node, "--restore", kept)
+    durable(node, "--restore", file)
     assert not warns(node)
     assert account(node).deposit(1) == 501
-    restart(node, lambda: shutil.rmtree(volume))
-    assert "while data was missing" in on(node, "durable", "--restore", file).stderr
 
 
 @pytest.mark.long
-def test_the_warning_lasts_until_the_volume_is_back_or_init_accepts_the_folder(run, tmp_path):
+def test_a_child_continues_by_itself_when_its_volume_is_back(run, tmp_path):
+    node = run()
+    account(node).deposit(500)
+    restart(node, lambda: (tmp_path / "volume").rename(tmp_path / "unmounted"))
+    assert_refuses(node)
+    (tmp_path / "unmounted").rename(tmp_path / "volume")
+    assert wait_for(lambda: account(node).deposit(1)) == 501
+
+
+@pytest.mark.long
+def test_another_folder_runs_no_call_until_init_accepts_it(run, tmp_path):
     volume = tmp_path / "volume"
     other = tmp_path / "other"
     other.mkdir()
@@ -136,12 +139,16 @@ def test_the_warning_lasts_until_the_volume_is_back_or_init_accepts_the_folder(r
     node = run()
     account(node).deposit(500)
     restart(node, swap)
-    assert (account(node).deposit(1), warns(node)) == (1, True)
+    durable(node, "accounts", "--init")
+    account(node).deposit(1)
     restart(node, swap)
-    assert not warns(node)
-    for balance in (1, 500, 1):  # an earlier acceptance does not count again
+    assert_refuses(node)
+    restart(node, swap)
+    assert (account(node).deposit(0), warns(node)) == (1, False)
+    for balance in (500, 1, 500):  # an earlier acceptance does not count again
         restart(node, swap)
-        assert warns(node)
+        assert_refuses(node)
+        assert not node.status().ok
         durable(node, "accounts", "--init")
         assert (account(node).deposit(0), warns(node)) == (balance, False)
     node.stop()
@@ -149,18 +156,17 @@ def test_the_warning_lasts_until_the_volume_is_back_or_init_accepts_the_folder(r
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("unwritable", ["state", "folder"])
-def test_init_ends_the_warning_although_one_file_cannot_be_written(run, runs, tmp_path, unwritable):
+def test_init_counts_although_the_state_folder_cannot_be_written(run, runs, tmp_path):
     node = run()
     restart(node, lambda: shutil.rmtree(tmp_path / "volume"))
     assert warns(node)
-    files = {"state": runs / "data-a@bank.json", "folder": tmp_path / "volume/a/durable.json"}
-    before = files[unwritable].read_bytes()
-    os.symlink(tmp_path / "no folder" / "file", f"{files[unwritable]}.new")
+    file = runs / "data-a@bank.json"
+    before = file.read_bytes()
+    os.symlink(tmp_path / "no folder" / "file", f"{file}.new")
     durable(node, "accounts", "--init")
     node.stop()
     assert not warns(run())
-    assert files[unwritable].read_bytes() == before
+    assert file.read_bytes() == before
 
 
 @pytest.mark.long
@@ -174,7 +180,7 @@ def test_a_folder_that_an_older_version_has_rewritten_is_no_warning(run, tmp_pat
 
 
 @pytest.mark.long
-def test_one_init_ends_the_warning_of_all_nodes_even_of_one_that_is_down(run, tmp_path):
+def test_a_group_refills_one_lost_folder_but_needs_one_init_if_all_are_lost(run, tmp_path):
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
     network = {"peers": peers, "authkey_file": str(key_file(tmp_path))}
 
@@ -185,14 +191,21 @@ def test_one_init_ends_the_warning_of_all_nodes_even_of_one_that_is_down(run, tm
 
     a, b, c = nodes = [*map(start, "abc")]
     wait_for(lambda: a.status().ok)
+    account(a).deposit(500)
+    restart(c, lambda: shutil.rmtree(tmp_path / "volume/c"))
+    wait_for(lambda: c.status().ok)
+    assert account(c).deposit(1) == 501
+
     for node in nodes:
         on(node, "stop", "accounts")
     shutil.rmtree(tmp_path / "volume")
     for node in nodes:
         on(node, "start", "accounts")
-    wait_for(lambda: all(map(warns, nodes)) and a.status().ok)
-    restart(c, lambda: a.call("accounts/front", AcceptData(), timeout=WAIT_SECONDS))
-    wait_for(lambda: not any(map(warns, (a, b, c))))
+    wait_for(lambda: all(map(warns, nodes)))
+    assert_refuses(b)
+    restart(c, lambda: on(a, "durable", "accounts", "--init", "--timeout", "5"))
+    wait_for(lambda: not any(map(warns, nodes)))
+    assert wait_for(lambda: account(c).deposit(1)) == 1
 
 
 @pytest.mark.parametrize("has_links", [True, False])
@@ -204,14 +217,15 @@ def test_a_backup_is_kept_once_for_each_loss(tmp_path, monkeypatch, has_links):
         monkeypatch.setattr(os, "link", no_link)
     file = tmp_path / "all.zip"
     kept = []
-    for night, warnings in enumerate([b"", b"a\n", b"a\n", b"a\nb\n", b"b\n", b"", b"a\n"]):
-        name = keep_earlier(str(file), warnings)
-        assert keep_earlier(str(file), warnings) == name
+    for night, children in enumerate(["abc", "bc", "bc", "c", "ac", "abc", "bc"]):
+        name = keep_earlier(str(file), [*children])
+        assert keep_earlier(str(file), [*children]) == name
         kept += [name] if name else []
         file.unlink(missing_ok=True)
         with zipfile.ZipFile(file, "w") as new:
             new.writestr("night", f"night {night}")
-            new.comment = warnings
+            for child in children:
+                new.writestr(f"{child}.jsonl", "")
     for name, night in zip(kept, (b"night 0", b"night 2", b"night 5"), strict=True):
         assert night in Path(name).read_bytes()
 
@@ -221,9 +235,9 @@ def test_a_backup_is_kept_on_a_file_system_that_cannot_sync(tmp_path, monkeypatc
         raise OSError(errno.EINVAL, "Invalid argument")
 
     file = tmp_path / "all.zip"
-    file.write_bytes(b"the last good one")
+    file.write_bytes(b"good")
     monkeypatch.setattr("os.fsync", cannot_sync)
-    assert Path(keep_earlier(str(file), b"a\n")).read_bytes() == b"the last good one"
+    assert Path(keep_earlier(str(file), [], has_other_data=True)).read_bytes() == b"good"
 
 
 # ---------------------------------------------------------------- with `protect`

@@ -3,13 +3,14 @@
 import json
 import os
 import zipfile
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import otp
-from otp.durable.backup.earlier import keep_earlier, standing_warnings
-from otp.durable.missing.messages import DataStatus
+from otp.durable.backup import archive
+from otp.durable.backup.earlier import contents_of, keep_earlier
 from otp.testing import eventually
 from tests.otp.durable.accounts import Account, bank
 from tests.otp.durable.commands import on
@@ -28,28 +29,59 @@ def back_up(node, file):
 
 
 def write_backup(file, *children):
-    with zipfile.ZipFile(file, "w") as archive:
+    with zipfile.ZipFile(file, "w") as packed:
         for name in children:
-            archive.writestr(f"{name}.jsonl", "")
+            packed.writestr(f"{name}.jsonl", "")
 
 
-def test_a_backup_names_a_child_whose_group_is_gone_and_keeps_the_earlier_file(otp_start, tmp_path):
-    extras = otp.Supervisor("extras", [child("reviews", tmp_path)], restart="temporary")
+def back_up_the_rest(node, file):
+    """Returns the answer of a backup that must fail, and leave the earlier file alone."""
+    before = file.read_bytes() if file.exists() else None
+    done = on(node, "durable", "--backup", file, "--json")
+    answer = json.loads(done.stdout)
+
+    assert done.returncode == 1
+    assert (file.read_bytes() if file.exists() else None) == before
+    assert answer["file"] == str(file.with_suffix(".incomplete.zip"))
+    assert answer["file"] in done.stderr
+    assert [*contents_of(answer["file"]).children] == ["accounts"]
+    return answer
+
+
+@pytest.mark.parametrize(
+    "restart", ["temporary", pytest.param("permanent", marks=pytest.mark.long)]
+)
+def test_a_backup_without_a_declared_child_fails_and_saves_the_rest(otp_start, tmp_path, restart):
+    extras = otp.Supervisor("extras", [child("reviews", tmp_path)], restart=restart)
     node = otp_start(bank(tmp_path / "accounts", Account, extras))
     file = tmp_path / "all.zip"
     whole, warnings = back_up(node, file)
     assert (whole["lacks_children"], whole["unchecked"], warnings) == ([], [], "")
-    good = file.read_bytes()
 
     node.terminate_child("/", "extras")
-    first, warnings = back_up(node, file)
-    assert Path(first["kept"]).read_bytes() == good
-    assert first["kept"] in warnings
-
     for name in (file, tmp_path / "new.zip"):
-        later, warnings = back_up(node, name)
-        assert (later["lacks_children"], later["kept"]) == (["extras/reviews"], None)
-        assert "extras/reviews" in warnings
+        assert "extras/reviews" in back_up_the_rest(node, name)["lacks_children"]
+
+
+@pytest.mark.long
+def test_a_backup_without_the_data_of_a_child_saves_the_rest_and_its_restore_warns(grow, tmp_path):
+    options = {"dir": tmp_path / "orders", "shards": 1, "protect": True}
+    node = grow(bank(tmp_path / "old", Account, otp.ChildSpec("orders", Account, durable=options)))
+    answer = back_up_the_rest(node, tmp_path / "all.zip")
+    assert answer["missing_data"] == ["orders"]
+    assert "while data was missing" in on(node, "durable", "--restore", answer["file"]).stderr
+
+
+def test_a_backup_fails_if_a_child_has_appeared_by_its_end(grow, tmp_path):
+    node = grow(bank(tmp_path / "accounts", Account))
+    answers = iter([["accounts"], ["accounts", "moved"]])
+    call = partial(node.call, timeout=WAIT_SECONDS)
+
+    saved = archive.back_up(call, ["accounts"], str(tmp_path / "all.zip"), lambda: next(answers))
+
+    assert saved.lacks_children == ["moved"]
+    assert saved.problems
+    assert sorted(os.listdir(tmp_path)) == ["accounts", "all.incomplete.zip"]
 
 
 @pytest.mark.long
@@ -87,11 +119,10 @@ def test_the_only_durable_child_is_named_if_its_group_is_gone(otp_start, tmp_pat
 
 
 @pytest.mark.long
-def test_a_backup_that_cannot_check_for_missing_data_says_so(otp_start, tmp_path):
+def test_a_backup_that_cannot_check_for_missing_data_fails(otp_start, tmp_path):
     node = otp_start(bank(tmp_path / "accounts", Account))
     file = tmp_path / "all.zip"
     back_up(node, file)
-    good = file.read_bytes()
 
     def front():
         return node.whereis("accounts/front")
@@ -101,15 +132,11 @@ def test_a_backup_that_cannot_check_for_missing_data_says_so(otp_start, tmp_path
         before = front()
         node.kill("accounts/front")
         eventually(lambda: front() not in (None, before), within=WAIT_SECONDS)
-        first, warnings = back_up(node, file)
-        second, _ = back_up(node, file)
+        answer = back_up_the_rest(node, file)
     finally:
         node.thaw("accounts/records")
 
-    assert (first["unchecked"], first["lacks_data"]) == (["accounts"], False)
-    assert "could not check" in warnings
-    assert Path(first["kept"]).read_bytes() == good
-    assert (second["unchecked"], second["kept"]) == (["accounts"], None)
+    assert answer["unchecked"] == ["accounts"]
 
 
 @pytest.mark.long
@@ -130,33 +157,23 @@ def test_an_empty_folder_keeps_the_earlier_file_although_the_node_cannot_warn(ot
     assert back_up(node, file)[1] == ""
 
 
-def test_missing_data_comes_first_since_a_restore_reads_only_the_beginning():
-    statuses = {
-        "new/front": DataStatus(),
-        "good/front": DataStatus(id="a"),
-        "lost/front": DataStatus("other", "b", earlier=7),
-    }
-    comment = standing_warnings(lambda to, _: statuses[to], ["new", "good", "lost"])
-    assert comment == b"missing_data 7 lost\nunchecked new\n"
-
-
 @pytest.mark.parametrize(
     ("now", "is_kept"),
     [(["a", "g/b"], False), (["a", "g/b", "c"], False), (["a"], True), (["a", "b"], True)],
 )
 def test_a_file_is_kept_if_it_has_another_child(tmp_path, now, is_kept):
     write_backup(tmp_path / "all.zip", "a", "g/b")
-    assert bool(keep_earlier(str(tmp_path / "all.zip"), b"", now)) == is_kept
+    assert bool(keep_earlier(str(tmp_path / "all.zip"), now)) == is_kept
 
 
 def test_a_damaged_backup_is_kept_but_an_empty_file_is_not(tmp_path):
     file = tmp_path / "all.zip"
     file.touch()
-    assert keep_earlier(str(file), b"", ["a"]) is None
+    assert keep_earlier(str(file), ["a"]) is None
 
     write_backup(file, "a")
     os.truncate(file, file.stat().st_size - 10)
-    assert Path(keep_earlier(str(file), b"", ["a"])).read_bytes() == file.read_bytes()
+    assert Path(keep_earlier(str(file), ["a"])).read_bytes() == file.read_bytes()
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root can read every file")
@@ -165,4 +182,4 @@ def test_a_file_that_cannot_be_read_is_kept(tmp_path):
     write_backup(file, "a")
     file.chmod(0)
     inode = file.stat().st_ino
-    assert os.stat(keep_earlier(str(file), b"", ["a"])).st_ino == inode
+    assert os.stat(keep_earlier(str(file), ["a"])).st_ino == inode

@@ -58,7 +58,7 @@ def machine(otp_start, folder):
     return machine
 
 
-def test_a_protected_child_runs_nothing_until_its_class_fits(machine):
+def test_a_child_runs_nothing_until_its_class_fits(machine):
     machine.wallet().ring()
     bell = otp.ChildSpec("bell", Bell)
     machine.start(Renamed, bell)
