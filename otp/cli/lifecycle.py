@@ -242,7 +242,7 @@ examples:
   otp restart root                all children of the root
   otp restart counter --new-code  with the code on disk; `otp deploy` does that for all
 
-Other children only restart with `update.group`, and the restart does not count towards
+Siblings restart too if the `strategy` says so. The restart does not count towards
 `max_restarts`. Without --new-code, Python workers keep their code. A pattern only matches children
 that are running or should be. If that leaves nothing to restart, it starts those that were stopped
 without --keep and have `autostart`. With --rolling, the stopped children of a supervisor stay
