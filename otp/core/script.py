@@ -57,22 +57,15 @@ class NotImported(Exception):
 
 
 class Snapshot:
-    """Stands for workers that started together. Each variable is pickled once for them.
+    """Stands for workers that started together. Each value is pickled once for them."""
 
-    A change inside a large value goes unnoticed, so only a new snapshot gets it.
-    """
-
-    def __init__(
-        self, *, runs: str = "", is_for_running_workers: bool = False, is_quiet: bool = False
-    ) -> None:
+    def __init__(self, *, runs: str = "", is_quiet: bool = False) -> None:
         self.is_quiet = is_quiet
         """True if the program wants none of the notices for these workers."""
         self.exams: dict[str, int] = {}
         """How often each variable was examined for those notices."""
         self.runs = runs
         """The id of the program whose script these workers run. They need none of its variables."""
-        self.is_for_running_workers = is_for_running_workers
-        """True if the workers may have older pickles, which this snapshot must replace."""
 
 
 snapshot = Snapshot()
@@ -123,6 +116,8 @@ class Program:
         self.cells: dict[int, CellType] = {}
         """Variables that several functions of the script have captured."""
         self._waiting: dict[str, bytes | memoryview] = {}
+        self._loaded: dict[str, int] = {}
+        """The id of the value that the program has last sent for each variable."""
         self._unfinished: list[Unpickler] = []
         """Variables with lazy type hints, whose content is loaded after all variables."""
         self.received = 0
@@ -157,9 +152,22 @@ class Program:
             self.importable.pop(path, None)
             if isinstance(data, str):
                 self.unsent[path] = data
+                self._drop_outdated(path)
             elif data is not None:
                 self.unsent.pop(path, None)
                 self._waiting[path] = data
+
+    def _drop_outdated(self, path: str) -> None:
+        """Removes the program's earlier value. One that this process has assigned stays."""
+        if path not in self._loaded:
+            return
+        owner, _, name = path.rpartition(".")
+        variables = vars(self.find(owner)) if owner else self.variables
+        if name in variables and id(variables[name]) == self._loaded.pop(path):
+            if owner:
+                type.__delattr__(self.find(owner), name)
+            else:
+                del variables[name]
 
     def apply(self, changed: list[Variable]) -> None:
         """Sets variables that were received."""
@@ -190,7 +198,9 @@ class Program:
         elif data is not None:
             unpickler = Unpickler(data, self)
             try:
-                self.set(path, unpickler.load_in_main())
+                value = unpickler.load_in_main()
+                self.set(path, value)
+                self._loaded[path] = id(value)
             except NotImported:
                 raise
             except Exception as error:  # unpickling runs user code

@@ -180,9 +180,7 @@ class Executor(futures.Executor):
         self._all_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
         """Includes replaced threads, which may still be failing calls or stopping their nodes."""
         self._is_shut_down = False
-        self._last_snapshot = script.Snapshot(
-            is_for_running_workers=bool(self._run_dir), is_quiet=run_script is False
-        )
+        self._last_snapshot = script.Snapshot(is_quiet=run_script is False)
         """Each variable is pickled for it when a call first needs that."""
         forked.add(self)
 
@@ -549,6 +547,7 @@ def map_calls(
     since = time.monotonic()
     if chunksize == 1:
         packed, _ = pack_call(function, (), {}, snapshot)
+        packed = packed.for_map()
         return (Item(function, item, packed, since) for item in items)
     packed = PackedFunction(partial(run_chunk, function), snapshot=snapshot)
     chunks = iter(lambda: list(islice(items, chunksize)), [])

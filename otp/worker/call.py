@@ -95,6 +95,12 @@ class PackedFunction:
 
             self._digest = hashlib.blake2b(data, digest_size=16).digest()
 
+    def for_map(self) -> PackedFunction:
+        """Returns a copy whose `with_variables` reads the variables anew, for each `map`."""
+        new = object.__new__(PackedFunction)
+        vars(new).update(vars(self), _others={})
+        return new
+
     def with_variables(self, needs: frozenset[Need]) -> PackedFunction:
         """Returns this function for arguments that use these variables of the script."""
         if needs <= self._needs:

@@ -4,7 +4,7 @@ A worker cannot import a script, so a function travels with the variables that i
 has all that some code needs: the variables that it names, those that these name, and so on.
 
 `Sender` remembers what each variable was when it was last sent. A variable has changed if it was
-assigned again, or if `changes.content` differs. It then gets a new version, which replaces the
+assigned again, or if its `changes.Content` differs. It then gets a new version, which replaces the
 value in running workers. Classes change attribute by attribute. Workers that start later get a new
 pickle in any case: see `script.Snapshot`.
 """
@@ -15,10 +15,10 @@ import io
 import pickle
 import threading
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import Enum
 from itertools import repeat
-from types import FunctionType, ModuleType
+from types import CellType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
@@ -34,7 +34,7 @@ from otp.core.pickled import (
 )
 from otp.core.reducers.lazy_imports import LAZY_IMPORT, lazy_submodules
 from otp.core.reducers.plain_data import CONTAINERS, dump_plain
-from otp.core.script import CENSUS, DELETED, MAIN, Need, Program, Snapshot, Variable
+from otp.core.script import CENSUS, DELETED, Need, Program, Snapshot, Variable
 from otp.core.script_pickler import (
     ANY_NAME,
     Cell,
@@ -46,10 +46,12 @@ from otp.core.script_pickler import (
     variable,
 )
 from otp.core.variables import notices
-from otp.core.variables.changes import CODE, FIXED, content, has_content
+from otp.core.variables.changes import FIXED, Content, Parts, captured, content, is_small
 
 LARGE_VARIABLE_BYTES_MIN = 16 * 1024
 """The pickle of a variable of this size is sent to each process once."""
+PLAIN_ITEMS_MIN = 1_000
+"""A container of this length is worth an attempt of `dump_plain`."""
 BUNDLES_MAX = 256
 """Bundles that a program keeps for a snapshot. The oldest is removed first."""
 EXAMS_MAX = 10
@@ -63,15 +65,12 @@ _HIDDEN = "__otp_"
 """Begins the name of a variable that exists only in workers. Loading its pickle has an effect."""
 
 
-def _is_fixed(path: str, value: Any) -> bool:
-    """Whether only a new assignment can change a variable with this value."""
-    if type(value) in FIXED:
-        return True
-    if "." in path and (path.endswith("__") or hasattr(type(value), "__get__")):
-        return True  # what Python adds to a class, and its methods and properties
-    if isinstance(value, FunctionType):
-        return value.__module__ != MAIN or all(name.startswith("__") for name in value.__dict__)
-    return isinstance(value, CODE)
+def _is_generated(path: str, value: Any) -> bool:
+    """Whether this is an attribute that Python or a decorator has added to a class."""
+    owner, _, name = path.rpartition(".")
+    if not owner or not (name.endswith("__") or name == "_abc_impl"):
+        return False
+    return type(value) is not FunctionType or value.__code__.co_qualname != path
 
 
 class _Pickle(NamedTuple):
@@ -82,8 +81,6 @@ class _Pickle(NamedTuple):
     references: dict[Need, Any]
     places: tuple[module_objects.Place, ...] = ()
     """The attributes of modules from which workers can import a value that cannot be pickled."""
-    differs_since: int = 0
-    """The value of `_Sent.differs_since` when the snapshot first pickled the variable."""
     contents: notices.Contents | None = None
 
 
@@ -117,13 +114,13 @@ class _ReusingFile(io.BytesIO):
 class _Sent:
     """The last known state of a variable, for detecting changes."""
 
-    __slots__ = ("content", "differs_since", "last_data", "order", "pickles", "value", "version")
+    __slots__ = ("content", "is_unsent", "last_data", "order", "pickles", "value", "version")
 
-    def __init__(self, path: str, value: Any, content: Any, version: int) -> None:
+    def __init__(self, path: str, value: Any, content: Content | None, version: int) -> None:
         self.value, self.content, self.version = value, content, version
         self.last_data = b""
-        self.differs_since = 0
-        """A version for the last change that only a new pickle has revealed, or 0."""
+        self.is_unsent = False
+        """True if it cannot be pickled. `content` then has only its own items or attributes."""
         self.pickles: WeakKeyDictionary[Snapshot, _Pickle] | None = None
         self.order = 101
         """Classes come first, then functions: other values may need them when they are loaded."""
@@ -136,12 +133,14 @@ class _Sent:
         elif isinstance(value, FunctionType | staticmethod | classmethod | property):
             self.order = 100
 
+    def is_unchanged(self) -> bool:
+        return self.content is None or self.content.matches(self.value)
+
 
 class _Group:
     """A global variable, together with its attributes if it is a class of the script."""
 
-    def __init__(self, program: Program, value: Any, sent: dict[str, _Sent]) -> None:
-        self._program = program
+    def __init__(self, value: Any, sent: dict[str, _Sent]) -> None:
         self.value = value
         self.sent = sent
         self._changing = [entry for entry in sent.values() if entry.content is not None]
@@ -161,14 +160,13 @@ class _Group:
         for attributes, keys, ids in self._classes:
             if [*map(id, attributes.values())] != ids or [*attributes] != keys:
                 return False
-        return all(has_content(self._program, one.value, one.content) for one in self._changing)
+        return all(map(_Sent.is_unchanged, self._changing))
 
 
 class _Found:
     """The variables that were found so far for some code."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
-        self._snapshot = snapshot
+    def __init__(self) -> None:
         self.groups: dict[str, _Group] = {}
         self.pickles: dict[str, _Pickle] = {}
         self.missing: set[str] = set()
@@ -193,37 +191,9 @@ class _Found:
                 name = f"{_HIDDEN}import_{path}__"
                 imports.append(Variable(name, one.version, pickle.dumps(Reduced(*reduced), 5)))
 
-        newer = self._unnoticed_changes(program)
         return imports + [
-            Variable(path, max(one.version, newer.get(path, 0)), self.pickles[path].data)
-            for path, one in sent
+            Variable(path, one.version, self.pickles[path].data) for path, one in sent
         ]
-
-    def _unnoticed_changes(self, program: Program) -> dict[str, int]:
-        """Returns the versions by which running workers get the changes inside large values.
-
-        A variable that contains such a value is sent again too, or it would keep the old one.
-        """
-        if not self._snapshot.is_for_running_workers:
-            return {}
-        # A new class would have none of its attributes, which are variables of their own.
-        pickles = {
-            path: self.pickles[path]
-            for group in self.groups.values()
-            for path, one in group.sent.items()
-            if not is_script_class(one.value, path)
-        }
-        versions = {path: one.differs_since for path, one in pickles.items()}
-
-        has_grown = any(versions.values())
-        while has_grown:
-            has_grown = False
-            for path, one in pickles.items():
-                for owner, name in one.references:
-                    if owner is program and versions.get(name, 0) > versions[path]:
-                        versions[path] = versions[name]
-                        has_grown = True
-        return versions
 
 
 class Bundle:
@@ -279,6 +249,8 @@ class Sender:
         self._version = 0
         self._names: dict[int, str] = {}
         self._cells: dict[int, Cell] = {}
+        self._captured: WeakKeyDictionary[Cell, Content | None] = WeakKeyDictionary()
+        """What each of these had when it was first sent."""
         self._bundles: WeakKeyDictionary[Snapshot, dict[frozenset[str], Bundle]]
         self._bundles = WeakKeyDictionary()
         self._subclasses: dict[str, Variable] = {}
@@ -303,10 +275,13 @@ class Sender:
             return bundle
 
     def version(self) -> int:
-        """Notices all changes until now. Later ones have a greater version."""
+        """Notices the changes of small variables until now. Later ones have a greater version.
+
+        A large one is read only if some code needs it.
+        """
         with self._lock:
-            for name in [*self._main]:
-                if self._is_variable(name):
+            for name, value in [*self._main.items()]:
+                if self._is_variable(name) and is_small(self._program, value):
                     self._group(name)
             return self._version
 
@@ -315,7 +290,7 @@ class Sender:
 
     def _collect(self, names: frozenset[str], snapshot: Snapshot) -> Bundle:
         self._name_values()
-        found = _Found(snapshot)
+        found = _Found()
         self._follow([*names], found, snapshot)
         variables = found.variables(self._program)
 
@@ -418,7 +393,7 @@ class Sender:
                 bundles.clear()  # they would keep the old class in `__subclasses__()`
         if group is None or group.value is not value or not group.is_unchanged():
             paths = self._notice(name, value)
-            group = _Group(self._program, value, {path: self._sent[path] for path in paths})
+            group = _Group(value, {path: self._sent[path] for path in paths})
             self._groups[name] = group
         return group
 
@@ -427,10 +402,9 @@ class Sender:
         sent = self._sent.get(path)
         is_same = sent is not None and (sent.value is value or path.endswith(_COMPUTED))
         is_new = is_new or not is_same
-        if is_new or not _is_fixed(path, value):
-            now = None if _is_fixed(path, value) else content(self._program, value)
-            if is_new or sent is None or sent.content != now:
-                self._sent[path] = _Sent(path, value, now, self._next_version(path))
+        if is_new or sent is None or not sent.is_unchanged():
+            now = None if _is_generated(path, value) else content(self._program, value)
+            self._sent[path] = _Sent(path, value, now, self._next_version(path))
         if not is_script_class(value, path):
             return [path]
         self._named_classes[id(value)] = value
@@ -469,13 +443,37 @@ class Sender:
         if known is not None and all(variable(*k) is v for k, v in known.references.items()):
             return known
 
-        earlier = sent.last_data
+        cells = sent.content.cells if sent.content else ()
+        self._forget_changed(cells)
         new = script.discovering(self._dump, path, sent, self._may_examine(path, snapshot))
-        if earlier and sent.last_data != earlier:
-            sent.differs_since = self._next_version(path)
-        since = sent.differs_since if known is None else known.differs_since
-        new = sent.pickles[snapshot] = new._replace(differs_since=since)
+        sent.pickles[snapshot] = new
+        self._note_captured(cells)
+
+        # What cannot be sent may lead to half of the program, as an executor does.
+        is_unsent = isinstance(new.data, str)
+        if sent.content is not None and is_unsent != sent.is_unsent:
+            sent.content = Parts(sent.value) if is_unsent else content(self._program, sent.value)
+            sent.is_unsent = is_unsent
         return new
+
+    def _forget_changed(self, cells: Sequence[CellType]) -> None:
+        """Lets workers get a changed captured variable as a new one. They keep those they know."""
+        changed = []
+        for cell in cells:
+            known = self._cells.get(id(cell))
+            before = None if known is None else self._captured.get(known)
+            if before is not None and not before.matches([captured(cell)]):
+                changed.append(cell)
+        if changed:  # `singledispatch` would answer from the cache that the worker has filled
+            changed += [cell for cell in cells if type(captured(cell)) is WeakKeyDictionary]
+        for cell in changed:
+            self._cells.pop(id(cell), None)
+
+    def _note_captured(self, cells: Sequence[CellType]) -> None:
+        for cell in cells:
+            known = self._cells.get(id(cell))
+            if known is not None and known not in self._captured:
+                self._captured[known] = content(self._program, [captured(cell)])
 
     def _may_examine(self, path: str, snapshot: Snapshot) -> bool:
         """Whether to look for reasons for a notice in the next pickle of a variable."""
@@ -485,7 +483,7 @@ class Sender:
         return snapshot.exams[path] <= EXAMS_MAX
 
     def _dump(self, path: str, sent: _Sent, is_examined: bool) -> _Pickle:
-        is_large_container = type(sent.value) in CONTAINERS and type(sent.content) is int
+        is_large_container = type(sent.value) in CONTAINERS and len(sent.value) >= PLAIN_ITEMS_MIN
         if is_large_container and self._names.get(id(sent.value), path) == path:  # else an alias
             others = [self._main.get(name) for name in self._names.values() if name != path]
             with _ReusingFile(sent.last_data) as file:

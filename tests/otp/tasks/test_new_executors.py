@@ -70,4 +70,4 @@ with otp.Executor(node) as newer:
     print(newer.submit(look).result()[0])
 """)
 
-    assert lines == ["100", "200", "100", "200", "200"]
+    assert lines == ["100", "200", "200", "200", "200"]

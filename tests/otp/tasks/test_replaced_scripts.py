@@ -232,7 +232,7 @@ def test_a_forked_host_has_its_own_scripts(host):
     )
 
 
-def test_new_workers_get_a_large_variable_as_it_is_now(host):
+def test_all_workers_get_a_large_variable_as_it_is_now(host):
     host("""
         PRICES = [1000] * 50_000
 
@@ -259,7 +259,7 @@ def test_new_workers_get_a_large_variable_as_it_is_now(host):
             now = raised()
             node.start_child("root", otp.ChildSpec("b", Till))
             assert now == node.ref(Till, "b", timeout=30).price()
-        assert call(price) == 1000
+        assert call(price) == now
         executor.submit(os._exit, 1).exception(30)
-        assert call(price) == 1000  # a new worker agrees with the others of its pool
+        assert call(price) == now
         """)

@@ -287,6 +287,10 @@ with otp.Executor(1) as executor:
     print([call(lambda: number) for number in range(3)])
     error = executor.submit(refuse).exception(30)
     print(type(error) is Refused, error, error.code)
+    def rate_of(basket):
+        return basket.rate
+    for Basket.rate in (1, 2):      # only the items of the map lead to the class
+        print(*executor.map(rate_of, [Basket()]))
 """
 CHANGES_PRINTS = """\
 199999 True True 1
@@ -299,6 +303,8 @@ longer False True 2
 another class
 [0, 1, 2]
 True code 7 7
+1
+2
 """
 
 UNSENT = """
