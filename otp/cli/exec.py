@@ -29,7 +29,7 @@ from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.imports.importer import restore_python_path
 from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
-from otp.core.system import executables, notify
+from otp.core.system import executables, inheritance, notify
 from otp.core.system.linux import set_parent_death_signal
 from otp.core.system.safe_paths import ROOT
 from otp.core.tree import ProcessLimits, WireChild, WireSupervisor, walk
@@ -53,6 +53,7 @@ class _Node(msgspec.Struct, frozen=True):
     tree: WireSupervisor
     cwd: str = ""
     rows: Sequence[ProcessInfo] = ()
+    can_withhold: bool = True
 
 
 def _exec(arguments: argparse.Namespace) -> int:
@@ -62,11 +63,16 @@ def _exec(arguments: argparse.Namespace) -> int:
     child, problem = for_start(_child(node.tree, arguments.path, node.rows), node.name)
     if problem:
         complain(OK, f"otp exec: {problem}")
+
+    # Before the user changes, since that decides whether the child's user is another one.
+    variables = dict(inheritance.inherited(child) if node.can_withhold else os.environ)
+    variables |= {name: os.environ[name] for name in TERMINAL_VARIABLES if name in os.environ}
     if child.limits is not None:
         _apply(replace(child.limits, stdin=""))
     if cwd := child.cwd or node.cwd:
         _change_folder(cwd)
-    variables = {**os.environ, **child.env}
+        variables["PWD"] = cwd
+    variables |= child.env
     variables.pop(notify.VARIABLE, None)
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these; the command must not
         signal.signal(number, signal.SIG_DFL)
@@ -131,7 +137,7 @@ def _like_running(folder: str) -> _Node:
     os.environ.clear()
     os.environ.update(variables)
     restore_python_path()
-    return _Node(row.path, declared.tree, declared.cwd or cwd, rows)
+    return _Node(row.path, declared.tree, declared.cwd or cwd, rows, declared.has_inherit_env)
 
 
 def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> WireChild:
@@ -168,7 +174,6 @@ def _change_folder(folder: str) -> None:
     except OSError as error:
         text = f"cannot change to the folder {folder}: {error.strerror}"
         raise OtpError(f"{text}; check the child's `cwd`") from None
-    os.environ["PWD"] = folder
 
 
 def _arguments(parser: argparse.ArgumentParser) -> None:

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from otp.cli.command import UsageError
 from otp.cli.run import completed, file_words, node_name, tree_of
 from otp.client import start
+from otp.client.control.inherit_env import knows_field, stating
 from otp.client.control.run_options import RunOptions
 from otp.client.control.tree_file import differs
 from otp.client.control_connection import ControlConnection
@@ -34,6 +35,7 @@ from otp.core.requests import Declared, GetDeclared
 from otp.core.tree import LogConfig
 from otp.node.logger import make_log_folder
 from otp.spec.tree import LogOptions, NodeOptions
+from otp.spec.withheld import undecided_children
 from otp.upgrade.handover import Version
 
 
@@ -76,6 +78,13 @@ def prepare(run_dir: str) -> Prepared:
         names = ", ".join(f"node.{field}" for field in fields)
         refusal = f"running programs cannot follow this change of {names}"
         return Prepared(refusal=refusal, remedy="undo it, or restart the node")
+    if not knows_field(declared) and (undecided := ", ".join(undecided_children(tree))):
+        return Prepared(
+            refusal=f"this version withholds the node's environment variables from a child with "
+            f"another `user`, which {undecided} may need",
+            remedy="add `inherit_env: true` to keep them, or `inherit_env: false` if `env` and "
+            "`env_file` have all that is needed; no reload is necessary",
+        )
     if differs(declared, tree):
         refusal = f"{origin.source} differs from the running tree"
         return Prepared(refusal=refusal, remedy="see `otp diff`, and use `otp reload` first")
@@ -104,6 +113,11 @@ def prepare(run_dir: str) -> Prepared:
 
     if node_name(tree) not in (None, mark.name):
         notes.append(f"the node keeps the name {mark.name} until it restarts")
+    if not knows_field(declared) and stating(config.root, False):
+        notes.append(
+            "a running program with `inherit_env: false` keeps the node's variables until its "
+            "next start; see `otp restart`"
+        )
     version = Version.here(config, importer.with_python_path() | {NODE_DIR: run_dir})
 
     # A module that crashes its process must do so here, since the programs end with the zygote.

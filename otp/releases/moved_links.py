@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from otp.core.system.inheritance import inherited
 from otp.core.tree import WireChild, WireProbe
 
 PATHS_MAX = 500
@@ -112,8 +113,9 @@ def _with_texts(spec: WireChild, change: Callable[[str, str], str]) -> WireChild
 
     command = words(spec.command)
     env = {}
+    of_node = inherited(spec)
     for name in _INHERITED:
-        value = "" if name in spec.env else os.environ.get(name, "")
+        value = "" if name in spec.env else of_node.get(name, "")
         if value and (changed := change(name, value)) != value:
             env[name] = changed
     env |= {name: change(name, value) for name, value in spec.env.items()}

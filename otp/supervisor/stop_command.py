@@ -21,6 +21,7 @@ def spec_for(spec: WireChild, folder: str) -> WireChild:
         kind="stop_command",
         command=spec.stop_command,
         env=spec.env,
+        inherit_env=spec.inherit_env,
         cwd=folder,
         limits=spec.limits and replace(spec.limits, stdin=""),  # the input is the program's
         logs=spec.logs,

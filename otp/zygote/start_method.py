@@ -29,6 +29,8 @@ def _why_new_interpreter(child: WireChild) -> str:
         return "it has `fork: false`"
     if child.limits is not None and is_confined(child):
         return "it has a different `user`"
+    if child.inherit_env is False:  # shared modules may have read the node's variables
+        return "it has `inherit_env: false`"
     setup = worker_setup.current
     for name in (*child.modules, *setup.preload, setup.function_module):
         if name in setup.patching:  # a fork may have libraries that use the unpatched `ssl`

@@ -4,6 +4,7 @@ A release is tested from the moment that `make record-release` adds it to `relea
 """
 
 import json
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -73,6 +74,37 @@ def test_the_logs_of_a_node_of_0_9_0_outlast_its_stop_after_an_upgrade(shop):
     shop.must("stop")
 
     assert "early" in shop.must("logs", "web")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can start another user")
+@pytest.mark.parametrize("is_in_place", [True, False], ids=["in place", "new environment"])
+@pytest.mark.parametrize("inherits", ["true", "false"])
+def test_a_child_with_another_user_must_state_inherit_env(shop, monkeypatch, inherits, is_in_place):
+    web = "{id: web, command: [sleep, '600'], user: '65534', cwd: /, replicas: 2%s}"
+    monkeypatch.setenv("DATABASE", "secret")
+    install(shop, code_of(WITH_UPGRADE[0], shop.base))
+    before = shop.run(web % "")
+    if is_in_place:
+        install(shop, ROOT)
+    else:
+        shop.python = sys.executable
+    assert "`inherit_env: true`" in shop.refusal()
+
+    shop.declare(web % f", inherit_env: {inherits}")
+    if inherits == "true":
+        shop.must("diff")
+        shop.must("reload")
+    else:
+        assert "would ignore `inherit_env: false`" in shop.otp("reload").stderr
+    done = shop.otp("upgrade")
+
+    assert done.returncode == 0, done.stderr
+    assert ("until its next start" in done.stdout + done.stderr) == (inherits == "false")
+    assert shop.pids() == before
+    shop.must("diff")
+    shop.must("restart", "web")
+    variables = Path(f"/proc/{shop.pids()['shop/web/0']}/environ").read_text()
+    assert ("DATABASE=secret" in variables) == (inherits == "true")
 
 
 def test_a_node_of_0_8_0_needs_one_last_restart(shop):

@@ -391,6 +391,8 @@ class _Watcher:
             fields["user"] = user
         if "gid" in self._options:
             fields["user"] = f"{fields.get('user', '')}:{self._value('gid')}"
+        if "user" in fields:
+            fields["inherit_env"] = True
         if self._umask:
             fields["umask"] = self._umask
         # A value in [env] takes its variables from the environment of circus: also `$HOME`.

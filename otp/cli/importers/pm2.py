@@ -266,6 +266,7 @@ class _App:
         if "uid" in app or "gid" in app:
             group = f":{text(app['gid'])}" if "gid" in app else ""
             fields["user"] = f"{text(app.get('uid', os.getuid()))}{group}"
+            fields["inherit_env"] = True
         if instances > 1:
             fields["replicas"] = instances
         if env := self._env(command, instances):

@@ -408,6 +408,8 @@ class _SupervisordImport:
             inherited = self._parser.get("supervisord", key, fallback="") if key != "user" else ""
             if text := self._expanded(section, key, known, inherited):
                 fields[field] = with_variables(text)
+        if "user" in fields:
+            fields["inherit_env"] = True
         if size := self._memory_max.get(fields["id"], self._memory_max.get("")):
             fields["memory_max"] = size
         if env := {key: with_variables(value) for key, value in {**self._env, **own}.items()}:

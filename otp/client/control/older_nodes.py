@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from otp.client.control.inherit_env import knows_field, stating
 from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
 from otp.client.control.selection import Selection
 from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update, warnings_of
@@ -169,6 +170,7 @@ def require_known_fields(
     control: ControlConnection, tree: WireSupervisor, sent: msgspec.Raw
 ) -> None:
     """Raises OtpError if the node that has `sent` its own tree would ignore a field of this one."""
+    require_withholding(control, tree)
     unknown = set(unknown_fields(tree, sent))
     if any(isinstance(spec, WireChild) and spec.fork is not None for _, spec, _ in walk(tree)):
         # The node's tree may have no child that shows the field. `start_method` came with it.
@@ -177,13 +179,22 @@ def require_known_fields(
             unknown.add("fork")
     if has_singleton(tree) and "singleton" not in msgspec.msgpack.decode(sent):
         unknown.add("singleton")
-    unknown -= {"group", "recycle", "retries"}  # a node leaves them out unless they are set
+    unknown -= {"group", "recycle", "retries", "inherit_env"}  # a node omits them while unset
     if would_ignore_recycle(control, tree):
         unknown.add("recycle")
     if uses_update_group(tree) and not declared_by(control, as_started=False)[0].has_update_groups:
         unknown.add("update.group")
     if unknown:
         raise OtpError(f"the node would ignore {', '.join(sorted(unknown))}: {OLDER_NODE}")
+
+
+def require_withholding(control: ControlConnection, tree: WireSupervisor) -> None:
+    """Raises OtpError if a child has `inherit_env: false`, and the node would ignore that."""
+    if stating(tree, False) and not knows_field(declared_by(control, as_started=False)[0]):
+        raise OtpError(
+            "the node would ignore `inherit_env: false`, since it is older than the command; "
+            "upgrade or restart it first, and write `inherit_env: true` until then"
+        )
 
 
 def would_ignore_recycle(control: ControlConnection, tree: WireSupervisor) -> bool:

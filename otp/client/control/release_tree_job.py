@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import asdict, replace
 
+from otp.client.control.inherit_env import withheld_notes
 from otp.client.control.production import production_notes
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
@@ -88,7 +89,7 @@ def read(reading: Reading) -> ReleaseTree | list[Problem]:
             new = through_link(new, target, link)
     options = tree.node or NodeOptions()
     notes = variables.notes(shell) + option_notes(declared, options, applied=OF_RELEASE)
-    notes += production_notes(declared, tree)
+    notes += production_notes(declared, tree) + withheld_notes(declared, tree)
     new = align(expanded(declared.tree), new)
     return ReleaseTree(new, notes, tuple(options.preload), options.setup or "")
 

@@ -17,6 +17,7 @@ from otp.client.control.diff import (
     joined,
     lines,
 )
+from otp.client.control.inherit_env import withheld_notes
 from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import (
@@ -247,7 +248,7 @@ def compare(
             text = f"the node does not look for modules in {folders[0]}"
             raise SpecError([Problem(f"{text}; restart the node to add this folder")])
     about_production = production_notes(declared, tree)
-    notes = variables.notes(os.environ) + about_production
+    notes = variables.notes(os.environ) + about_production + withheld_notes(declared, tree)
     new = spelled_like(old, new, declared.folder)
     require_known_fields(control, new, sent)
     try:

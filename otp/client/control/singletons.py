@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from otp.client.control.inherit_env import as_known
 from otp.client.control.production import marked_like
 from otp.client.starting.fixed_options import cluster_of
 from otp.core.errors import Problem, SpecError
@@ -21,6 +22,7 @@ def encode_for(declared: Declared, tree: Supervisor) -> WireSupervisor:
     """Encodes and expands a tree. Raises SpecError if a new singleton would run on every node."""
     cluster = cluster_of(declared)
     new = marked_like(declared, expanded(encode.tree(tree, cluster)))
+    new = as_known(declared, new, True)
     needs_cluster = declared.peers or (tree.node is not None and tree.node.cluster is not None)
     if needs_cluster and cluster is None:
         text = (

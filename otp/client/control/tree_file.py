@@ -91,6 +91,7 @@ def differs(declared: Declared, tree: Supervisor) -> bool:
     """Whether a reload would change anything, unless that is only because of new code."""
     from msgspec.structs import replace
 
+    from otp.client.control.inherit_env import as_known
     from otp.client.control.reload import align, spelled_like
     from otp.client.control.run_options import RunOptions
     from otp.client.starting.fixed_options import cluster_of
@@ -108,6 +109,7 @@ def differs(declared: Declared, tree: Supervisor) -> bool:
     tree = RunOptions.of(declared.fixed).applied_to(tree)
     try:
         new = expanded(encode.tree(tree, cluster_of(declared), imports=False))
+        new = as_known(declared, new, True, False)
         new = spelled_like(old, align(old, merged(old, new, with_code)), declared.folder)
         return bool(plan(old, marked_like(declared, new)))
     except (OtpError, ValueError):  # such as an unknown user, or another root: `otp diff` says so

@@ -56,6 +56,7 @@ def watcher(*lines: str) -> Any:
         ("numprocesses = 3\nsingleton = True", "replicas", None),
         ("working_dir = /srv ; here", "cwd", "/srv"),
         ("uid = nobody\ngid = adm", "user", "nobody:adm"),
+        ("uid = nobody", "inherit_env", True),
         ("rlimit_nofile = 500\nrlimit_core =", "rlimits", {"nofile": 500, "core": "infinity"}),
         ("virtualenv = /v", "env", {"VIRTUAL_ENV": "/v", "PATH": "/v/bin:/bin"}),
         ("[env]\nA = $HOME/x\n[env:w*,z]\nB = 1", "env", {"A": "/root/x", "B": "1"}),

@@ -85,6 +85,7 @@ def app(**fields: Any) -> Any:
         ({"script": "a.py", "instances": "max"}, "replicas", CPUS if CPUS > 1 else None),
         ({"script": "a.py", "instances": 0}, "replicas", CPUS if CPUS > 1 else None),
         ({"uid": "nobody", "gid": "adm"}, "user", "nobody:adm"),
+        ({"uid": "nobody"}, "inherit_env", True),
     ],
 )  # fmt: skip
 def test_a_field(fields: dict[str, Any], field: str, value: object) -> None:

@@ -43,6 +43,7 @@ def program(*lines: str, **environ: str) -> Any:
         ("exitcodes=0,2", "success_codes", (0, 2)),
         ("directory=%(here)s/x", "cwd", "/here/x"),
         ("user=nobody", "user", "nobody"),
+        ("user=nobody", "inherit_env", True),
         ("umask=022", "umask", "022"),
         ("environment=A=1,B=\"x,y\",C='z'", "env", {"A": "1", "B": "x,y", "C": "z"}),
         ("environment=H=\"%(ENV_HOME)s/%(program_name)s\"", "env", {"H": "/root/p"}),
