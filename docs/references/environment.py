@@ -147,6 +147,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "BALLOT_SERVER_NODE": "tells the site of `ballot serve` where its node is",
     "LD_LIBRARY_PATH NODE_PATH VIRTUAL_ENV": "belong to programs; a rollback resolves their links",
     "BALLOT_ABSENT_SECONDS BALLOT_WRITER_SECONDS": "change timeouts in tests",
+    "LANG LANGUAGE PYTHON_CPU_COUNT PYTHON_GIL PYTHON_JIT": "are only passed on to children",
     "PYTHONHASHSEED": "makes the two processes of `check_projection` differ",
     "OTP_FAULTS": "lets `otp.testing` inject faults",
     "OTP_MISTAKES_FILE": "lets a contained exception fail the tests",

@@ -230,7 +230,8 @@ def test_check_warns_of_a_log_file_in_a_folder_of_another_user(
     write(
         project,
         web_yaml="id: root\nchildren:\n"
-        "  - {id: web, command: [sh], user: nobody, logs: {file: app/logs/web}}\n",
+        "  - {id: web, command: [sh], user: nobody, inherit_env: true,\n"
+        "     logs: {file: app/logs/web}}\n",
     )
     done = otp_main("check", "web.yaml")
     assert (done.returncode, done.stdout) == (0, "ok: 1 child\n")
