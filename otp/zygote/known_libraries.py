@@ -34,6 +34,9 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
     """A context from the import of this top-level module to the end of all imports."""
     reseeders: Callable[[Any], Iterable[Callable[[], object]]] | None = None
     """After all imports, returns the functions that give a fork its own random numbers."""
+    draw: Callable[[Any], bytes] | None = None
+    """Returns bytes from a generator in C or Rust that seeds itself once, at its first use. Nothing
+    can seed it again, so a module whose import has used it is not shared."""
     stop_threads: Callable[[Any, ForkHooks], None] | None = None
     """Ends the module's idle threads, so that it can be preloaded."""
     private_class: str = ""
@@ -183,6 +186,8 @@ LIBRARIES: dict[str, Library] = {
     "numpy.random": Library(reseeders=_numpy_reseeders),
     "torch": Library(watch=_watch_torch),
     "_sqlite3": Library(reseeders=_sqlite_reseeders),
+    "pyarrow.compute": Library(draw=lambda module: module.random(1)[0].as_py().hex().encode()),
+    "epyxid": Library(draw=lambda module: module.xid_create().as_bytes()[4:]),  # without the time
     # Threads
     "pyarrow": Library(environ={"JE_ARROW_MALLOC_CONF": "background_thread:false"}),
     "numexpr": Library(stop_threads=_stop_numexpr),

@@ -7,6 +7,7 @@ must not be shared:
   its import. But it ends them before a fork, and starts them again when a worker needs them.
 - Random generators: all workers would draw the same numbers. So each worker seeds those again that
   were created without a seed. Python does this only for the functions of the module `random`.
+  A generator that cannot be seeded again counts as a private object, once an import has used it.
 
 This module applies the table in `known_libraries`.
 """
@@ -16,9 +17,11 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import select
 import sys
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -101,6 +104,9 @@ def private_objects() -> dict[int, PrivateObject]:
         with _OTHER_VERSION:
             if library.private_state is not None and (state := library.private_state(module)):
                 found[id(module)] = PrivateObject(state, None)
+            if library.draw and _forks_draw_alike(module, library.draw, len(sys.modules)):
+                text = f"the random generator of {module.__name__}"
+                found[id(module)] = PrivateObject(text, None)
             if library.private_class:
                 kind = getattr(module, library.private_class)
                 if isinstance(kind, type):
@@ -111,6 +117,16 @@ def private_objects() -> dict[int, PrivateObject]:
             if library.is_private(value):
                 found[id(value)] = PrivateObject(f"a {type(value).__name__}", value)
     return found
+
+
+@lru_cache(maxsize=len(LIBRARIES))
+def _forks_draw_alike(module: ModuleType, draw: Callable[[Any], bytes], imports: int) -> bool:
+    """Tries it, since a library does not show whether its generator has a seed yet.
+
+    Only an import changes the answer, so it is kept for as long as the number of `imports` stays.
+    """
+    first = _in_fork(lambda: draw(module))
+    return bool(first) and first == _in_fork(lambda: draw(module))
 
 
 def internal_locks() -> list[object]:
@@ -135,17 +151,33 @@ def threads_remain() -> bool:
     """Whether this process has threads that do not end before a fork."""
     if thread_count() == 1:
         return False
-    # Python warns of a fork with threads. If warnings are errors, 3.15 raises that one.
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        pid = os.fork()
-    if pid == 0:
-        os._exit(0)
-    pidfd = open_pidfd(pid)
-    if not is_readable(pidfd, FORK_SECONDS_MAX):
-        kill_quietly(pid)  # a deadlock
-    os.close(pidfd)
-    status = os.waitpid(pid, 0)[1]
-    return status != 0 or thread_count() > 1
+    return _in_fork(lambda: b"done") is None or thread_count() > 1
+
+
+def _in_fork(function: Callable[[], bytes]) -> bytes | None:
+    """Returns the short result of a function in a fork, or None if the fork fails or hangs."""
+    reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        # Python warns of a fork with threads. If warnings are errors, 3.15 raises that one.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            pid = os.fork()
+        if pid == 0:
+            try:
+                os.write(writer, function())
+            finally:
+                os._exit(0)
+
+        # If an import has made this process ignore SIGCHLD, the kernel reaps the fork.
+        with contextlib.suppress(ProcessLookupError, ChildProcessError):
+            pidfd = open_pidfd(pid)
+            if not is_readable(pidfd, FORK_SECONDS_MAX):
+                kill_quietly(pid)  # a deadlock
+            os.close(pidfd)
+            os.waitpid(pid, 0)
+        return os.read(reader, select.PIPE_BUF) if is_readable(reader, 0) else None
+    finally:
+        os.close(reader)
+        os.close(writer)
 
 
 # ---------------------------------------------------------------- in the child

@@ -111,6 +111,23 @@ CASES = {
         "draw()",
         needs="bson ulid uuid_utils",
     ),
+    "epyxid": Case(
+        "from epyxid import XID; first = XID()",
+        "[XID().as_bytes()[4:]]",
+        is_shared=False,
+        needs="epyxid",
+    ),
+    "pyarrow's generator": Case(
+        "from pyarrow.compute import random; first = random(1)",
+        "[random(1)[0].as_py()]",
+        is_shared=False,
+        needs="pyarrow",
+    ),
+    "unused generators": Case(
+        "import epyxid, pyarrow.compute",
+        "[epyxid.XID().as_bytes()[4:], pyarrow.compute.random(1)[0].as_py()]",
+        needs="epyxid pyarrow",
+    ),
     "pyzmq": Case(
         """
         import zmq
