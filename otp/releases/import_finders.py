@@ -25,10 +25,12 @@ from importlib.util import MAGIC_NUMBER, cache_from_source, decode_source, spec_
 from types import CodeType, ModuleType
 from typing import Any
 
+from otp.core.imports.after_import import AfterImport
 from otp.core.protocol.release import Code, is_within
 from otp.releases import scan, store
 from otp.releases.store import Archive
 
+_NUMBA = "numba.core.caching"
 _SERVED = "_otp_is_served"
 """The attribute that marks the loader of a saved module."""
 # The inherited method, since a library may have patched `SourceFileLoader` already.
@@ -58,6 +60,7 @@ class SavedSources:
         _patch_loaders(self)
         _patch_pkgutil(self)
         _patch_tokenize(self)
+        sys.meta_path.insert(0, AfterImport({_NUMBA}, lambda _, cache: _patch_numba(self, cache)))
         sys.path_hooks.append(self._finder_for_deleted)
         sys.path_importer_cache.clear()
         if self.index.mapped:
@@ -306,6 +309,26 @@ def _patch_tokenize(sources: SavedSources) -> None:
         return saved
 
     patched._builtin_open = open_source
+
+
+def _patch_numba(sources: SavedSources, caching: Any) -> None:
+    """Makes numba validate its cache against the source that runs.
+
+    By the file on disk, an old release would load the new one's functions, or save its own for it.
+    """
+    import hashlib  # it loads OpenSSL, which most workers do not need
+
+    locator = getattr(caching, "_SourceFileBackedLocatorMixin", None)
+    if locator is None:  # another version of numba
+        return
+    stamp_on_disk = locator.get_source_stamp
+
+    def get_source_stamp(self: Any) -> Any:
+        if self._py_file not in sources.imported:
+            return stamp_on_disk(self)
+        return hashlib.sha256(sources.read(self._py_file)).digest()
+
+    locator.get_source_stamp = get_source_stamp
 
 
 class EditableFinder:

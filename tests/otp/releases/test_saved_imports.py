@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import importlib
 import importlib.resources
 import inspect
@@ -226,6 +227,33 @@ def test_tokenize_opens_the_source_that_runs(disk) -> None:
     assert version("kiosk") == 1
     with open_source(disk / "app/kiosk.py") as file:
         assert file.read() == "VERSION = 1\n"
+
+
+NUMBA_CACHING = """
+class _SourceFileBackedLocatorMixin:
+    def __init__(self, path):
+        self._py_file = path
+
+    def get_source_stamp(self):
+        return "from the disk"
+"""
+
+
+def test_numba_validates_its_cache_against_the_saved_source(disk, monkeypatch) -> None:
+    for name in ("numba", "numba.core", "numba.core.caching"):
+        monkeypatch.setitem(sys.modules, name, None)  # so that the stand-in is removed afterwards
+        del sys.modules[name]
+    disk.write("app/numba/__init__.py", "app/numba/core/__init__.py")
+    disk.write("app/numba/core/caching.py", text=NUMBA_CACHING)
+    install(disk.save())
+    disk.write("app/kiosk.py", text=NEW)
+    assert version("kiosk") == 1
+
+    locator = importlib.import_module("numba.core.caching")._SourceFileBackedLocatorMixin
+
+    saved = hashlib.sha256(b"VERSION = 1\n").digest()
+    assert locator(str(disk / "app/kiosk.py")).get_source_stamp() == saved
+    assert locator(__file__).get_source_stamp() == "from the disk"
 
 
 def test_plugins_of_a_later_release_are_not_listed(disk) -> None:
