@@ -72,7 +72,7 @@ OTP: Final[Tables] = {
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
         "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
-        "a script's variables.",
+        "a script's variables, and turns off the check of shared objects.",
     },
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",

@@ -20,7 +20,7 @@ import os
 import pickle
 import sys
 import weakref
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from types import CellType, ModuleType
@@ -48,6 +48,17 @@ class Variable(NamedTuple):
     data: bytes | memoryview | str | None
 
 
+class Copies(NamedTuple):
+    """The objects of a variable that must not change in a worker. See `variables.copies`."""
+
+    shareable: dict[Hashable, Any]
+    """Those that another variable may have too, by keys that stand for the program's objects."""
+    mapped: list[Any]
+    """Those that stand for a mapped file or shared memory."""
+    variables: list[Any]
+    """The value of the variable, and then those of the global variables that it contains."""
+
+
 class UnknownVariable(Exception):
     """The sender has left out a variable that this process does not have."""
 
@@ -61,9 +72,7 @@ class Snapshot:
 
     def __init__(self, *, runs: str = "", is_quiet: bool = False) -> None:
         self.is_quiet = is_quiet
-        """True if the program wants none of the notices for these workers."""
-        self.exams: dict[str, int] = {}
-        """How often each variable was examined for those notices."""
+        """True if the program wants no notices and no checks of copies for these workers."""
         self.runs = runs
         """The id of the program whose script these workers run. They need none of its variables."""
 
@@ -86,6 +95,8 @@ class Program:
 
     sender: Any = None
     """Sends the variables, once that is needed. See `script_variables`."""
+    copy_check: Any = None
+    """Watches `copies`, once there are any."""
     has_run_here = False
     """True for a copy that the top level of the script has filled. No pickle changes it either."""
     is_forked = False
@@ -115,6 +126,9 @@ class Program:
         """For those that a module has: a function that tries to set the variable from there."""
         self.cells: dict[int, CellType] = {}
         """Variables that several functions of the script have captured."""
+        self.copies: dict[str, Copies] = {}
+        self.used: set[str] = set()
+        """The variables that the code which was loaded since `take_used` may use."""
         self._waiting: dict[str, bytes | memoryview] = {}
         self._loaded: dict[str, int] = {}
         """The id of the value that the program has last sent for each variable."""
@@ -139,17 +153,24 @@ class Program:
         if variables and variables[-1].path == CENSUS:
             self.census = str(variables.pop().data)
             release(self.census)
+        self.used.update(new.path for new in variables)
         self.received += sum(len(new.data) for new in variables if new.data)
         changed = [new for new in variables if self._needs_update(new)]
         if missing := [new.path for new in changed if new.data is None]:
             raise UnknownVariable(missing)
         return changed
 
+    def take_used(self) -> set[str]:
+        """Returns `used`, and begins it anew."""
+        used, self.used = self.used, set()
+        return used
+
     def receive(self, changed: list[Variable]) -> None:
         """Keeps the pickles of variables, for `apply` and `find`."""
         for path, version, data in changed:
             self.versions[path] = version
             self.importable.pop(path, None)
+            self.copies.pop(path, None)
             if isinstance(data, str):
                 self.unsent[path] = data
                 self._drop_outdated(path)
@@ -593,6 +614,22 @@ def load(
 def find(id: str, path: str) -> Any:
     """Returns a global variable of a program. Pickles refer to it."""
     return get(id).find(path)
+
+
+def keep_copies(description: tuple[Any, ...]) -> None:
+    """Notes the `Copies` of a variable. Its pickle ends with this call."""
+    id, path, *copies = description
+    get(id).copies[path] = Copies(*copies)
+
+
+def with_shared_copies() -> list[Program]:
+    """Returns the programs with a copy of shared memory here, or with two copies of one object."""
+    found = []
+    for program in _known():
+        keys = [key for copies in program.copies.values() for key in copies.shareable]
+        if len(keys) > len({*keys}) or any(copies.mapped for copies in program.copies.values()):
+            found.append(program)
+    return found
 
 
 def cell(id: str, number: int) -> CellType:

@@ -479,7 +479,7 @@ class VariablePickler(Pickler):
         self._value: Any = None
         self._late: list[Reduced] = []
         self.objects: list[Any] = []
-        """The first objects that were copied, for `variables.notices`."""
+        """The objects that were copied, for `variables.notices`."""
         self.room = 0
         """How many more it lists."""
 

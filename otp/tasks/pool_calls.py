@@ -284,9 +284,12 @@ class Chunk(Item):
         self._put(self._done + [Failure(error)] * left)
 
     def returned(self, value: Any, error: Exception | None) -> None:
+        earlier = len(self._done)
         self._take_results()
         if error is None:
             error = RuntimeError("results are missing")
+        elif len(self._done) == len(self._arguments):  # a check after the last item has failed
+            del self._done[earlier:]
         self.finish(None, error)
 
     def crashed(self, error: Exception) -> None:

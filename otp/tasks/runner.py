@@ -83,6 +83,22 @@ def _loads(data: bytes | Pickled) -> Any:
         importer.imports_children = False
 
 
+def _call_and_check(call: Callable[[], Any], program: script.Program, used: set[str]) -> Any:
+    """Raises RuntimeError if a copy of one of the script's variables has changed meanwhile."""
+    from otp.core.variables.copies import CopyCheck  # only now: it loads cloudpickle
+
+    check = CopyCheck.before_call(program)
+    try:
+        value = call()
+        if type(value) is CoroutineType:
+            value = process_end.run_coroutine(value)
+    except Exception:
+        check.after_call(used)  # the change may be the cause
+        raise
+    check.after_call(used)
+    return value
+
+
 def raise_error(error: BaseException, *_: Any, **__: Any) -> None:
     """Stands for a function that fails with this error."""
     raise error
@@ -95,6 +111,8 @@ class _Known(NamedTuple):
     size: int
     pickled: bytes | Pickled
     program: str
+    used: set[str]
+    """The variables of the script that it may use."""
 
 
 class Runner(GenServer):
@@ -146,12 +164,17 @@ class Runner(GenServer):
 
     def _call(self, key: bytes, request: RunCall) -> Any:
         arguments, keywords = _loads(request.arguments)
-        function, _, pickled, _ = known = self.functions[key]
+        function, _, pickled, program_id, used = known = self.functions[key]
         if function is None:
             function = _loads(pickled)
         elif pickled:
             self.functions[key] = known._replace(function=None)
-        return function(*arguments, **keywords)
+
+        program = script.get(program_id)
+        if not program.copies:
+            return function(*arguments, **keywords)
+        call = partial(function, *arguments, **keywords)
+        return _call_and_check(call, program, used | program.take_used())
 
     def _load(self, key: bytes, pickled: bytes | Pickled) -> bool:
         """Loads a function. Forgets the least recently used ones, if there is no room.
@@ -162,6 +185,7 @@ class Runner(GenServer):
             return False
         program, known = script.current(), self.functions
         received = program.received
+        program.take_used()
         try:
             function = _loads(pickled)
             is_code = isinstance(function, FunctionType | BuiltinFunctionType | type)
@@ -169,6 +193,7 @@ class Runner(GenServer):
             return False
         except Exception as error:  # each call with this function fails with it
             function, is_code = partial(raise_error, error), True
+        used = program.take_used()
         if self._check is not None:
             self._check(function)
         if isinstance(pickled, Pickled):
@@ -183,7 +208,7 @@ class Runner(GenServer):
         ):
             _, unused = known.popitem(last=False)
             self._functions_bytes -= unused.size
-        known[key] = _Known(function, size, b"" if is_code else pickled, program.id)
+        known[key] = _Known(function, size, b"" if is_code else pickled, program.id, used)
         return True
 
     def _forget(self, program: str) -> None:
@@ -311,6 +336,8 @@ class PoolRunner(Runner):
         So an initializer that kills its process fails a call, and callers do not wait for ever.
         """
         began = time.monotonic()
+        if (program := script.current()).copies:
+            initializer = partial(_call_and_check, initializer, program, program.take_used())
         _, error = encode_result(initializer)
         if error is not None:
             self._break(began, error, INITIALIZER)

@@ -3,8 +3,8 @@
     python -m tests.differential.scripts --seed 7 --scripts 1000
 
 A script changes small and large variables between its pools, and while older pools are still open.
-The only intended difference is ROW: an open pool gets a change that can be noticed. The result must
-then be that of a direct call. With `fork=True`, no difference is intended.
+The only intended difference is that an open pool gets each change. The result must then be that of
+a direct call. With `fork=True`, no difference is intended.
 """
 
 import argparse
@@ -21,8 +21,6 @@ from typing import NamedTuple
 
 import otp
 
-ROW = "your script's variables"
-"""In "Differences from `concurrent.futures`", in docs/otp/executor-reference.md."""
 SCRIPT_SECONDS_MAX = 120
 SMALL, LARGE = 3, 40_000
 MODES = ("default", "fork")
@@ -59,8 +57,6 @@ class Kind(NamedTuple):
     read: str
     change: str
     grow: str = ""
-    is_compared: bool = True
-    is_always_small: bool = False
 
 
 KINDS = [
@@ -79,13 +75,12 @@ KINDS = [
     Kind("class X: table = [1000] * N + [K]", "sum(X.table)", "X.table[0] += K", "X.table += [K]"),
     Kind("X = X_too = [1000] * N + [K]", "sum(X), X is X_too", "X_too[0] += K"),
     Kind("X = functools.partial(sum, [1000] * N, K)", "X()", "X.args[0][0] += K"),
-    Kind("X = closure([1000] * N + [K])", "sum(X())", "X()[0] += K", is_compared=False),
-    Kind("def X(d=[1000] * N + [K]): return d", "sum(X())", "X()[0] += K", is_compared=False),
+    Kind("X = closure([1000] * N + [K])", "sum(X())", "X()[0] += K"),
+    Kind("def X(d=[1000] * N + [K]): return d", "sum(X())", "X()[0] += K"),
     Kind(
         "from tests.differential.library import MISSING as X_it; X = [X_it, K]",
         "X[0] is library.MISSING, X[1]",
         "X[1] += K",
-        is_always_small=True,
     ),
     Kind(
         "from tests.differential.library import table as X_it; X = K",
@@ -124,7 +119,6 @@ class Pool:
     """What the guide says about the only worker of an open pool."""
 
     name: str
-    used: set = field(default_factory=set)
     changed: set = field(default_factory=set)
     """Variables that the next call will bring."""
     differs: set = field(default_factory=set)
@@ -175,7 +169,6 @@ class Writer:
         options = ""
         if self.random.random() < 0.4:
             options = f"initializer=prepare, initargs=(read_{first},)"
-            pool.used.add(first)
         self.lines.append(f"{pool.name} = new_pool({options})")
         self.change(first)  # both kinds of pool start at their first call
         self.pools.append(pool)
@@ -196,19 +189,15 @@ class Writer:
             pool.differs.add(name)
         elif name not in pool.differs:
             self.lines.append(f"same({call})")
-        pool.used.add(name)
 
     def change(self, name):
-        kind, size = self.variables[name]
+        kind, _ = self.variables[name]
         template = self.random.choice(
             [one for one in (kind.make, kind.grow, *[kind.change] * 3) if one]
         )
         self.lines.append(self.code(template, name))
-        is_small = size == SMALL or kind.is_always_small
-        is_noticed = template != kind.change or (is_small and kind.is_compared)
         for pool in self.pools:
-            if is_noticed or name not in pool.used:
-                pool.changed.add(name)
+            pool.changed.add(name)
 
     def change_there(self, name):
         pool = self.random.choice(self.pools)

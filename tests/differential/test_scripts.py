@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential.scripts import MODES, ROW
+from tests.differential.scripts import MODES
 
 ROOT = Path(__file__).resolve().parents[2]
 pytestmark = pytest.mark.long
@@ -23,11 +23,13 @@ def judge(count, mode, fault=""):
 def test_random_scripts_get_the_results_of_the_standard_pool(mode):
     done = judge(6, mode)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert f"\n| {ROW} |" in (ROOT / "docs/otp/executor-reference.md").read_text(encoding="utf-8")
 
 
-def test_a_snapshot_that_outlives_its_executor_is_found():
-    fault = "one = otp.core.script.Snapshot(); otp.Executor._snapshot = lambda _: one"
+def test_a_change_that_goes_unnoticed_is_found():
+    fault = (
+        "from otp.core.variables.changes import Digest, Parts\n"
+        "Digest.matches = Parts.matches = lambda *_: True"
+    )
     done = judge(2, "default", fault)
     assert done.returncode == 1
     assert ", not " in done.stdout

@@ -4,7 +4,8 @@ changed. `otp.core.script` recreates them in the receiver.
 MODULES.
 script_variables  sends each variable, and each change, once; start here
 changes           notices a change inside a value
-notices           warns where a copy of a variable may give a wrong result
+notices           finds the objects whose copies may give a wrong result
+copies            in a worker, fails a call that has changed such a copy
 """
 
 from otp.core import former_names as former_names  # delete in 0.12.0

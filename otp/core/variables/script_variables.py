@@ -12,7 +12,9 @@ pickle in any case: see `script.Snapshot`.
 from __future__ import annotations
 
 import io
+import operator
 import pickle
+import sys
 import threading
 import zlib
 from collections.abc import Callable, Sequence
@@ -46,7 +48,7 @@ from otp.core.script_pickler import (
     variable,
 )
 from otp.core.variables import notices
-from otp.core.variables.changes import FIXED, Content, Parts, captured, content, is_small
+from otp.core.variables.changes import FIXED, Content, Digest, Parts, captured, content, is_small
 
 LARGE_VARIABLE_BYTES_MIN = 16 * 1024
 """The pickle of a variable of this size is sent to each process once."""
@@ -54,9 +56,6 @@ PLAIN_ITEMS_MIN = 1_000
 """A container of this length is worth an attempt of `dump_plain`."""
 BUNDLES_MAX = 256
 """Bundles that a program keeps for a snapshot. The oldest is removed first."""
-EXAMS_MAX = 10
-"""How often a variable is examined for `notices`, in one snapshot. Each time can double the cost of
-a call."""
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
@@ -114,11 +113,22 @@ class _ReusingFile(io.BytesIO):
 class _Sent:
     """The last known state of a variable, for detecting changes."""
 
-    __slots__ = ("content", "is_unsent", "last_data", "order", "pickles", "value", "version")
+    __slots__ = (
+        "content",
+        "harmless",
+        "is_unsent",
+        "last_data",
+        "order",
+        "pickles",
+        "value",
+        "version",
+    )
 
     def __init__(self, path: str, value: Any, content: Content | None, version: int) -> None:
         self.value, self.content, self.version = value, content, version
         self.last_data = b""
+        self.harmless: notices.Contents | None = None
+        """The contents of `last_data`, if it has nothing to watch. They save a second exam."""
         self.is_unsent = False
         """True if it cannot be pickled. `content` then has only its own items or attributes."""
         self.pickles: WeakKeyDictionary[Snapshot, _Pickle] | None = None
@@ -260,8 +270,11 @@ class Sender:
         """The classes that were ever sent as global variables."""
         self._lock = threading.RLock()
 
-    def bundle(self, names: frozenset[str], snapshot: Snapshot) -> Bundle:
-        """Returns the variables that code with these names needs, as they are now."""
+    def bundle(self, names: frozenset[str], snapshot: Snapshot, *, is_task: bool = True) -> Bundle:
+        """Returns the variables that code with these names needs, as they are now.
+
+        `is_task`: a runner of tasks gets them, which checks its copies after each call.
+        """
         with self._lock:
             bundles = self._bundles.get(snapshot)
             if bundles is None:
@@ -269,7 +282,7 @@ class Sender:
             bundle = bundles.get(names)
             if bundle is None or not bundle.is_current():
                 bundles.pop(names, None)
-                bundle = bundles[names] = self._collect(names, snapshot)
+                bundle = bundles[names] = self._collect(names, snapshot, is_task)
                 if len(bundles) > BUNDLES_MAX:
                     del bundles[next(iter(bundles))]
             return bundle
@@ -288,10 +301,13 @@ class Sender:
     def _is_variable(self, name: str) -> bool:
         return name not in _IGNORED and not str(name).startswith(_HIDDEN)  # also ANCHOR
 
-    def _collect(self, names: frozenset[str], snapshot: Snapshot) -> Bundle:
+    def _collect(self, names: frozenset[str], snapshot: Snapshot, is_task: bool) -> Bundle:
         self._name_values()
         found = _Found()
         self._follow([*names], found, snapshot)
+        if self._renew_earlier(found, snapshot):
+            found = _Found()
+            self._follow([*names], found, snapshot)
         variables = found.variables(self._program)
 
         if script_subclasses.is_mentioned(_values(found), found.names):
@@ -304,7 +320,7 @@ class Sender:
         if LAZY_IMPORT is not None:
             variables[:0] = map(_lazy_submodule, lazy_submodules(_values(found), found.names))
         if self._program.is_own:
-            _announce(names, found)
+            _announce(names, found, is_task)
         return Bundle(self._main, self._groups, found, variables)
 
     def _follow(self, todo: list[str], found: _Found, snapshot: Snapshot) -> None:
@@ -445,7 +461,7 @@ class Sender:
 
         cells = sent.content.cells if sent.content else ()
         self._forget_changed(cells)
-        new = script.discovering(self._dump, path, sent, self._may_examine(path, snapshot))
+        new = script.discovering(self._dump, path, sent, self._is_examined(snapshot))
         sent.pickles[snapshot] = new
         self._note_captured(cells)
 
@@ -475,38 +491,121 @@ class Sender:
             if known is not None and known not in self._captured:
                 self._captured[known] = content(self._program, [captured(cell)])
 
-    def _may_examine(self, path: str, snapshot: Snapshot) -> bool:
-        """Whether to look for reasons for a notice in the next pickle of a variable."""
-        if not self._program.is_own or self._program.is_quiet or snapshot.is_quiet:
-            return False
-        snapshot.exams[path] = snapshot.exams.get(path, 0) + 1
-        return snapshot.exams[path] <= EXAMS_MAX
+    def _is_examined(self, snapshot: Snapshot) -> bool:
+        """Whether to look for objects whose copies may give a wrong result."""
+        is_quiet = self._program.is_quiet or snapshot.is_quiet
+        return self._program.is_own and not is_quiet and notices.is_wanted()
 
     def _dump(self, path: str, sent: _Sent, is_examined: bool) -> _Pickle:
-        is_large_container = type(sent.value) in CONTAINERS and len(sent.value) >= PLAIN_ITEMS_MIN
-        if is_large_container and self._names.get(id(sent.value), path) == path:  # else an alias
-            others = [self._main.get(name) for name in self._names.values() if name != path]
-            with _ReusingFile(sent.last_data) as file:
-                if dump_plain(sent.value, file, others):
-                    sent.last_data = file.getvalue()
-                    contents = notices.examine_plain(sent.value) if is_examined else None
-                    return _Pickle(sent.last_data, frozenset(), {}, contents=contents)
+        if plain := self._dump_plain(path, sent, is_examined):
+            return plain
         with _ReusingFile(sent.last_data) as file:
-            names, cells = self._names, self._cells
-            pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
-            pickler.room = notices.OBJECTS_MAX if is_examined else 0
+            pickler = self._pickler(file, path, lists_objects=is_examined)
             try:
                 pickler.dump_variable(sent.value)
             except Exception as error:  # pickling runs user code
                 why = f"{type(error).__name__}: {error}"
                 return _Pickle(why, frozenset(), {}, self._places(path, sent.value))
-            sent.last_data = file.getvalue()
-        new = _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
-        if not is_examined:
-            return new
-        pickler.clear_memo()
-        pickler.objects.append(sent.value)
-        return new._replace(contents=notices.examine(pickler.objects, names))
+            data = file.getvalue()
+        new = _Pickle(data, pickler.needs(self._program), pickler.references)
+
+        if data is not sent.last_data:
+            sent.harmless = None
+        if is_examined and sent.harmless is not None:
+            new = new._replace(contents=sent.harmless)
+        elif is_examined and not path.endswith("__"):  # dataclasses share their fields
+            pickler.clear_memo()
+            pickler.objects.append(sent.value)
+            findings = notices.examine(pickler.objects, self._names, self._main)
+            if findings.shareable or findings.mapped:
+                data = self._dump_with_copies(path, sent, findings)
+            else:
+                sent.harmless = findings.contents
+            new = new._replace(data=data, contents=findings.contents)
+        sent.last_data = data
+        return new
+
+    def _pickler(self, file: io.BytesIO, path: str, *, lists_objects: bool) -> VariablePickler:
+        pickler = VariablePickler(file, self._program, path, names=self._names, cells=self._cells)
+        pickler.room = sys.maxsize if lists_objects else 0
+        return pickler
+
+    def _dump_plain(self, path: str, sent: _Sent, is_examined: bool) -> _Pickle | None:
+        """Takes the fast way for a large container of plain data."""
+        if type(sent.value) not in CONTAINERS or len(sent.value) < PLAIN_ITEMS_MIN:
+            return None
+        if self._names.get(id(sent.value), path) != path:  # it is an alias
+            return None
+        others = [self._main.get(name) for name in self._names.values() if name != path]
+        with _ReusingFile(sent.last_data) as file:
+            if not dump_plain(sent.value, file, others):
+                return None
+            data = file.getvalue()
+
+        contents = None
+        if is_examined and isinstance(sent.content, Digest):  # else no item can change
+            contents = notices.examine_plain(sent.value)
+            if contents is None:
+                return None
+        sent.last_data = data
+        return _Pickle(data, frozenset(), {}, contents=contents)
+
+    def _dump_with_copies(self, path: str, sent: _Sent, findings: notices.Findings) -> bytes:
+        """Pickles a variable, and then which of its objects a worker must watch.
+
+        The second part refers to objects of the first through the pickler's memo. `examine` had to
+        clear that, so the variable is pickled again.
+        """
+        itself = Reduced(script.find, (self._program.id, path))
+        with _ReusingFile(sent.last_data) as file:
+            pickler = self._pickler(file, path, lists_objects=bool(findings.mapped))
+            pickler.dump_variable(sent.value)
+
+            # An array that was made only for the pickle cannot be found, so all of it is watched.
+            met = {*map(id, pickler.objects)} - {id(sent.value)}
+            is_found = all(id(one) in met for one in findings.mapped)
+            mapped = findings.mapped if is_found else [itself]
+            shareable = {
+                key: itself if one is sent.value else one for key, one in findings.shareable.items()
+            }
+            variables = [itself, *pickler.references.values()]
+
+            # Older workers have no such function, and call `id` instead.
+            module = Reduced(script.imported, (script.__name__,))
+            keep = Reduced(getattr, (module, "keep_copies", id))
+            copies = self._program.id, path, shareable, mapped, variables
+            pickler.dump(Reduced(operator.call, (keep, copies)))
+            return file.getvalue()
+
+    def _renew_earlier(self, found: _Found, snapshot: Snapshot) -> bool:
+        """Pickles variables again that have come to share an object since they were pickled.
+
+        Returns whether there were any. Running workers then get them again, too.
+        """
+        examined = {path: one.contents for path, one in found.pickles.items() if one.contents}
+        wanted = {id(group.value) for group in found.groups.values()} & self._names.keys()
+        wanted.update(number for one in examined.values() for number, _ in one.shareable)
+        views = {(name, path) for path, one in examined.items() for name in one.views}
+
+        has_renewed = False
+        for path, contents in examined.items():
+            partners = {partner for name, partner in views if name == path} - contents.views
+            if wanted.isdisjoint(contents.others) and not partners:
+                continue
+            sent, old = self._sent[path], found.pickles[path]
+            assert sent.pickles is not None
+            sent.pickles.pop(snapshot, None)
+            sent.harmless = None
+            new = self._pickle(path, sent, snapshot)
+
+            # The id may have been that of an object that no longer exists.
+            gained = new.contents.shareable - contents.shareable if new.contents else frozenset()
+            shares_more = any(number in wanted for number, _ in gained)
+            if shares_more or new.references.keys() - old.references.keys():
+                sent.version = self._next_version(path)
+                sent.pickles = WeakKeyDictionary({snapshot: new})
+                has_renewed = True
+        return has_renewed
 
     def _places(self, path: str, value: Any) -> tuple[module_objects.Place, ...]:
         if "." in path:
@@ -529,16 +628,27 @@ def _lazy_submodule(name: str) -> Variable:
     return Variable(path, 0, pickle.dumps(Reduced(exec, (f"lazy import {name}", {})), 5))
 
 
-def _announce(names: frozenset[str], found: _Found) -> None:
+def _announce(names: frozenset[str], found: _Found, is_task: bool) -> None:
     """Says which variables that code with these names uses are not the same in a worker."""
     pickles = found.pickles
-    if not any(one.places or one.contents for one in pickles.values()):
+    suspects = {
+        path: (one.contents, len(one.data))
+        for path, one in pickles.items()
+        if one.contents and (one.contents.shareable or one.contents.is_mapped)
+    }
+    if not suspects and not any(one.places for one in pickles.values()):
         return
     used = _probably_used(names, found)
     for path in used:
         if places := pickles[path].places:
             module_objects.announce(path, places[0])
-    notices.announce({path: one for path in used if (one := pickles[path].contents)})
+
+    values = [found.groups[path.partition(".")[0]].sent[path].value for path in used]
+    # In an actor, a call hook runs the check. A GenServer or a plain function has no hooks.
+    is_checked = is_task or any(_is_server(one) and hasattr(one, "_otp_methods") for one in values)
+    notices.announce(
+        {path: suspects[path] for path in used if path in suspects}, values, is_checked=is_checked
+    )
 
 
 def _values(found: _Found) -> list[Any]:
@@ -581,14 +691,14 @@ def _sender(program: Program) -> Sender:
     return found
 
 
-def _variables(needs: frozenset[Need], snapshot: Snapshot) -> Variables:
+def _variables(needs: frozenset[Need], snapshot: Snapshot, *, is_task: bool = True) -> Variables:
     """Returns the variables that are needed, and those that these need, in whichever script."""
     found: Variables = {}
     todo = {program for program, _ in needs}
     while todo:
         program = todo.pop()
         names = frozenset(name for owner, name in needs if owner is program)
-        bundle = _sender(program).bundle(names, snapshot)
+        bundle = _sender(program).bundle(names, snapshot, is_task=is_task)
         found[program] = bundle.variables
         todo.update(other for other, _ in bundle.foreign - needs)
         needs |= bundle.foreign
@@ -640,7 +750,8 @@ class Script:
     def with_variables(self, *, has_initializer: bool = False) -> Reduced:
         """Returns what to pickle for a process that may have none of the variables."""
         started = {self.program: _sender(self.program).version()} if has_initializer else {}
-        return self.referring(_variables(self.needs, script.snapshot), started)
+        variables = _variables(self.needs, script.snapshot, is_task=has_initializer)
+        return self.referring(variables, started)
 
     def referring(
         self, variables: Variables | None = None, started: dict[Program, int] | None = None

@@ -1,4 +1,4 @@
-"""A variable whose copy may give a wrong result is named on stderr, and others are not."""
+"""Stderr names a variable whose copy may be wrong although it does not change, and no other."""
 
 import gc
 import sys
@@ -29,12 +29,12 @@ def notices(monkeypatch, capsys, tmp_path):
     monkeypatch.setitem(sys.modules, "__main__", main)
     snapshots = []
 
-    def run(source):
+    def run(source, is_task=True):
         exec(HEAD + source, vars(main))
         sender = script_variables.Sender(script.current())
         for _ in range(2):
             snapshots.append(script.Snapshot())
-            sender.bundle(frozenset(["a", "b", ".table"]), snapshots[-1])
+            sender.bundle(frozenset(["a", "b", "c", ".table"]), snapshots[-1], is_task=is_task)
         return capsys.readouterr().err.splitlines()
 
     yield run
@@ -45,13 +45,10 @@ def notices(monkeypatch, capsys, tmp_path):
     "source",
     [
         "a = [Item(), Item()]; b = {a[1]}",
-        "a = [{'price': 1}]; b = {'tea': a[0]}",
-        "a = Item(); a.weights = numpy.zeros(3); b = [(a.weights,)]",
-        "a = [[n] for n in range(30_000)]; b = a[:2]",
+        "a = [numpy.zeros(200_000)]; b = [*a]",
         "a = [Item() for _ in range(30_000)]; b = a[:2]",
         "a = [object()]; b = [*a]",
         "a = [random.Random(1)]; b = [*a]",
-        "a = b = ([],)",
     ],
 )
 def test_two_variables_that_share_an_object_are_named_once(notices, source):
@@ -61,7 +58,7 @@ def test_two_variables_that_share_an_object_are_named_once(notices, source):
 
 
 def test_the_attributes_of_classes_are_variables_too(notices):
-    (line,) = notices("class a: table = []\nclass b: table = a.table")
+    (line,) = notices("class a: table = Item()\nclass b: table = a.table")
     assert line.startswith("otp: a.table and b.table share an object")
 
 
@@ -89,7 +86,7 @@ def test_the_attributes_of_classes_are_variables_too(notices):
     ],
 )
 def test_copies_that_do_no_harm_are_not_mentioned(notices, source):
-    assert notices(source) == []
+    assert notices(source, is_task=False) == []
 
 
 @pytest.mark.parametrize(
@@ -103,14 +100,14 @@ def test_copies_that_do_no_harm_are_not_mentioned(notices, source):
         "a = ctypes.c_int.from_buffer(mmap.mmap(-1, 8))",
     ],
 )
-def test_a_variable_in_shared_memory_is_named_once(notices, source):
-    (line,) = notices(source)
+def test_a_variable_in_shared_memory_is_named_once_for_a_server_without_the_check(notices, source):
+    (line,) = notices(source, is_task=False)
     assert line.startswith("otp: a stands for a mapped file or shared memory")
 
 
 def test_the_environment_hides_the_notices(notices, monkeypatch):
     monkeypatch.setenv("OTP_SCRIPT_NOTICES", "0")
-    assert notices("a = [numpy.memmap('f', mode='w+', shape=8)]; b = [*a]") == []
+    assert notices("a = [Item()]; b = [*a]") == []
 
 
 def test_objects_that_are_made_for_the_pickle_are_not_remembered(notices):
@@ -125,15 +122,9 @@ a, b = Copies(), Copies()
     assert notices(source) == []
 
 
-def test_a_variable_that_keeps_changing_is_not_examined_for_ever(notices, monkeypatch):
-    notices("")
-    exams = []
-    monkeypatch.setattr("otp.core.variables.notices.examine", lambda *_: exams.append(1))
-    sender, snapshot = script_variables.Sender(script.current()), script.Snapshot()
-    for number in range(50):
-        sys.modules["__main__"].a = [number]
-        sender.bundle(frozenset("a"), snapshot)
-    assert len(exams) == script_variables.EXAMS_MAX
+def test_a_shared_list_is_named_only_if_code_compares_identities(notices):
+    assert notices("a = [[]]; b = [*a]\ndef c(): return a[0] is None") == []
+    assert notices("def c(): return a[0] is b[0]")
 
 
 def test_the_notices_keep_no_object_alive(notices):

@@ -7,43 +7,7 @@ import types
 import pytest
 
 from otp.core import script
-from otp.core.variables import script_variables
-
-HEAD = """
-import array, collections, contextvars, functools, random, threading, types
-import numpy
-class Item:
-    pass
-def counter(count):
-    def add():
-        nonlocal count
-        count += 1
-    return add, lambda: count
-"""
-
-
-class Pair:
-    """A script, and the copy of its variables in one worker."""
-
-    def __init__(self, source):
-        self.variables = vars(sys.modules["__main__"])
-        exec(HEAD + source, self.variables)
-        self._program = script.current()
-        self._sender = script_variables.Sender(self._program)
-        self._snapshot = script.Snapshot()
-        self._worker = {}
-
-    def bundle(self):
-        return self._sender.bundle(frozenset("a"), self._snapshot)
-
-    def in_worker(self, expression):
-        variables = self.bundle().variables
-        own = script.swap(self._worker)
-        try:
-            script.load(self._program.id, 0, variables, b"N.")
-            return eval(expression, script.namespace(self._program.id))
-        finally:
-            script.swap(own)
+from tests.otp.core.script_pair import Pair
 
 
 @pytest.fixture(autouse=True)

@@ -111,6 +111,59 @@ with otp.Executor(1, initializer=is_same, run_script=False) as executor:
 print("after the quiet one", file=sys.stderr)
 """
 
+CHANGED_COPIES = """
+import otp, pytest
+writer = {"totals": [100]}
+reader = {"totals": writer["totals"]}
+
+def add(amount):
+    if amount:
+        writer["totals"].append(amount)
+def total():
+    return sum(reader["totals"])
+def add_and_sum(amount):
+    add(amount)
+    return total()
+async def later(amount):
+    return add_and_sum(amount)
+def stream(amount):
+    yield add_and_sum(amount)
+
+class Till(otp.Actor):
+    def add(self, amount):
+        return add_and_sum(amount)
+
+def fails(kind=RuntimeError):
+    return pytest.raises(kind, match="writer and reader share an object")
+
+for call in (
+    lambda executor, n: executor.submit(add_and_sum, n).result(60),
+    lambda executor, n: executor.submit(later, n).result(60),
+    lambda executor, n: sum(executor.map(add_and_sum, [n])),
+    lambda executor, n: next(executor.map(add_and_sum, [n, n], chunksize=2)),
+    lambda executor, n: sum(executor.generate(stream, n)),
+):
+    with otp.Executor(1) as executor:
+        assert call(executor, 0) == 100
+        for amount in (19, 0):
+            with fails():
+                call(executor, amount)
+
+with otp.Executor(1, initializer=add, initargs=(19,)) as executor:
+    executor.submit(add, 1).result(60)
+    with fails():
+        executor.submit(total).result(60)
+
+tree = otp.Supervisor("root", [otp.ChildSpec("till", Till), otp.task_supervisor("tasks")])
+with otp.start(tree) as node:
+    till = node.ref(Till, "till", timeout=60)
+    assert till.add(0) == node.start_task(add_and_sum, 0).result(60) == 100
+    with fails(otp.HookFailed):
+        till.add(19)
+    with fails(otp.TaskFailed):
+        node.start_task(add_and_sum, 19).result(60)
+"""
+
 LAZY = """
 __lazy_modules__ = ["decimal"]
 import decimal, sys, xml
@@ -197,6 +250,11 @@ def test_a_shared_object_gets_one_line_unless_the_executor_is_quiet(tmp_path, us
     before, notice = run(tmp_path, SHARING + use).stderr.splitlines()
     assert before == "after the quiet one"
     assert notice.startswith("otp: by_name and rows share an object")
+
+
+@pytest.mark.long
+def test_a_change_to_a_shared_object_fails_every_kind_of_call(tmp_path):
+    run(tmp_path, CHANGED_COPIES)
 
 
 @pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
