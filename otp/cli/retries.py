@@ -24,10 +24,12 @@ def explaining_start(arguments: argparse.Namespace, began: float, root: str = ""
     try:
         yield
     except NotUp as error:
-        remedy = "fix the cause; `otp reload` applies an edited tree or `env_file`"
-        # A node that gives up may need longer for its exit than this command does.
-        attempt.outcome = exit_text(attempt.run_dir) or "this command has not stopped the node"
-        attempt.record(error.path, error.cause, began, remedy, "see `otp status`")
+        attempt.outcome = exit_text(attempt.run_dir)
+        remedies = [
+            f"fix the cause, then use `otp restart {error.path}`",
+            "`otp reload` applies an edited tree or `env_file`",
+        ]
+        attempt.record(error.path, error.cause, began, *([] if attempt.outcome else remedies))
         raise
     except NodeExited as error:
         attempt.record(root, str(error), began)

@@ -27,7 +27,12 @@ from otp.cli.command import (
     prose,
 )
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
-from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
+from otp.cli.service_conflicts import (
+    nodes_to_stop,
+    require_no_newer_node,
+    services_with_node_name,
+    system_service_of,
+)
 from otp.client.control.variables import Variables
 from otp.client.projects.production_logs import needs_default_folder
 from otp.client.service.other_user import access_problem, call_as, find_account, login_variables
@@ -334,6 +339,7 @@ def _install(arguments: argparse.Namespace) -> None:
         complain(OK, f"otp: the service will not find {', '.join(lost)}: {advice}")
     service = unit(arguments, tree, name=name, path=path, user=user)
     if account is not None:
+        require_no_newer_node(service, account, file=absolute(arguments.file))
         complain(OK, *_conflicts(service, tree, account, absolute(arguments.file)))
     text = service.text()
     if volumes := ", ".join(service.required_volumes()):

@@ -6,22 +6,29 @@ import os
 import pwd
 import shlex
 import socket
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from itertools import pairwise
 from pathlib import Path
+from typing import TypeVar
 
 from otp.cli.run import AnyVariable, node_name
+from otp.client.control_connection import ControlConnection
 from otp.client.projects import project
+from otp.client.projects.origin import OTP_VERSION, Origin
 from otp.client.run_dir import CONNECT_SECONDS_MAX, is_running, running, socket_in
 from otp.client.service import systemd_unit
 from otp.client.service.other_user import call_as, find_account
 from otp.client.service.systemd_unit import Unit
+from otp.client.starting.upgradable import version_order
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
+from otp.core.requests import GetDeclared
 from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
 from otp.spec.tree import NodeOptions
+
+T = TypeVar("T")
 
 
 def services_with_node_name(unit: Unit, account: pwd.struct_passwd) -> Iterator[Path]:
@@ -81,10 +88,37 @@ def nodes_to_stop(unit: Unit, account: pwd.struct_passwd, *, file: str, run_dir:
                 found.append(folder)
         return found
 
+    return _as_user(account, find, list[str])
+
+
+def require_no_newer_node(unit: Unit, account: pwd.struct_passwd, *, file: str) -> None:
+    """Raises OtpError if a later otp runs this tree: PATH may lead to the one before an upgrade."""
+
+    def find() -> list[Origin]:
+        origins: list[Origin] = []
+        for node in running():
+            mark = run_marker.read(node.run_dir)
+            if mark and (project.is_same(mark.file, file) or _runs_in(unit, node.run_dir)):
+                with closing(ControlConnection.of(node.run_dir)) as control:
+                    declared = control.ask(GetDeclared(), timeout=CONNECT_SECONDS_MAX)
+                origins += filter(None, [Origin.of(declared.fixed)])
+        return origins
+
+    for origin in _as_user(account, find, list[Origin]):
+        if version_order(OTP_VERSION) < version_order(origin.otp_version):
+            raise OtpError(
+                f"the node runs otp {origin.otp_version}, so a unit with this otp {OTP_VERSION} "
+                f"would downgrade it; use `{origin.executable} -m otp`, or stop the node first"
+            )
+
+
+def _as_user(
+    account: pwd.struct_passwd, find: Callable[[], list[T]], kind: type[list[T]]
+) -> list[T]:
     if os.geteuid() not in (0, account.pw_uid):  # only root can see the nodes of another user
         return []
     try:
-        return call_as(account, find, list[str])
+        return call_as(account, find, kind)
     except (OtpError, OSError):
         return []
 

@@ -13,6 +13,7 @@ from otp.client.control.last_output import with_last_output
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.own_releases import require_own_link, require_own_node
+from otp.client.control.start_check import NotUp, confirm_start
 from otp.client.control.updates import (
     OLDER_NODE,
     OnProgress,
@@ -136,6 +137,14 @@ class Deployment:
         if end.state == "failed" and phrases.EXIT_CODE in end.problem:
             problem = with_last_output(end.problem, control, end.child, begun)
             return msgspec.structs.replace(end, problem=problem)
+        if end.state == "done" and end.deploy and not end.deploy.dry_run:
+            # A child outside the release is added after the commit, and so after the shared trial.
+            added = [child.path for child in end.deploy.children if child.action == "add"]
+            try:
+                confirm_start(control, added, begun)
+            except NotUp as error:
+                problem = f"{error}; the release stays"
+                return msgspec.structs.replace(end, state="failed", problem=problem)
         return end
 
     def result(self, end: UpdateInfo, node_options: Sequence[str] = ()) -> Deployed:

@@ -94,13 +94,14 @@ class Lifecycle:
         self._control = control
         self._tell = on_change
         self.began = time.time()
+        self._has_trials = False  # whether the node itself has tried each single program
         self._started: list[str] = []  # also the members of a group that have followed a restart
         self._on_cancel = on_cancel
         self._seconds = seconds
         self._deadline = time.monotonic() + seconds
 
     def _on_change(self, event: ChildNews) -> None:
-        if event.state == "started":
+        if event.state == "started" and not (self._has_trials and event.pid):
             self._started.append(event.path)
         self._tell(event)
 
@@ -370,6 +371,7 @@ class Lifecycle:
             for child in group:
                 if child.row.key is None:
                     _check_restartable(child)
+        self._has_trials = rolling
         reported: set[str] = set()
         children = [child for group in groups for child in group]
         standbys = {child.row.path for child in children if state_name(child.row) == "standby"}

@@ -109,6 +109,9 @@ def version_conditions(
         if how == RESTART:
             how = f"upgrade the node's otp, and {RESTART}"
         yield Condition("newer_otp", f"{text}; {how}")
+    elif version_order(OTP_VERSION) < version_order(origin.otp_version):
+        text = f"{runs}, but this command is {OTP_VERSION}, and may miss its problems"
+        yield Condition("older_command", f"{text}; use `{origin.executable} -m otp`")
 
 
 def _way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:

@@ -190,8 +190,14 @@ def reload(
         on_note=on_note,
     )
     if not result.problem:
-        # The node gives a trial only to single programs, and none to those of a new supervisor.
-        started = [line.path for line in diff.changes if line.change in ("add", "restart")]
+        # The node has tried the programs that it has replaced one by one, but no others.
+        specs = walk(expanded(diff.new), f"{diff.new.id}/")
+        groups = {path for path, spec, _ in specs if isinstance(spec, WireSupervisor)}
+        started = [
+            line.path
+            for line in diff.changes
+            if line.change == "add" or (line.change == "restart" and line.path in groups)
+        ]
         try:
             confirm_start(control, started, began)
         except (NotUp, NodeExited) as error:

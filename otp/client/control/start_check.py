@@ -10,7 +10,7 @@ and works with older nodes.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, suppress
 from posixpath import basename, dirname
 
@@ -19,7 +19,7 @@ from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
 from otp.client.control_connection import REPORTS_MAX, ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core.errors import Disconnected, NoProcess, NotRunning, OtpError, SupervisorError
-from otp.core.messages import RECYCLED
+from otp.core.messages import NORMAL, RECYCLED
 from otp.core.paths import is_below, is_in_any
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.requests import GetChildSpec, GetDeclared, NodeInfo, ProcessInfo, RecentReports
@@ -54,10 +54,19 @@ class Trials:
     """Follows the first process that each program has had since the time `since`. Pure.
 
     `seconds` has the `stable_for` of the programs, by path. With `allow_retries`, an exit is no
-    failure if the supervisor restarts the program.
+    failure if the supervisor restarts the program. As in the node's trials, neither is exit code 0
+    of a program that is known to exit when its work is done: see `recurring_programs`.
     """
 
-    def __init__(self, seconds: dict[str, float], since: float, *, allow_retries: bool) -> None:
+    def __init__(
+        self,
+        seconds: dict[str, float],
+        since: float,
+        *,
+        allow_retries: bool,
+        recurring: Collection[str] = (),
+    ) -> None:
+        self._recurring = recurring
         self._seconds = seconds
         self._since = since
         self._allow_retries = allow_retries
@@ -86,7 +95,9 @@ class Trials:
         if uptime >= self._seconds[end.path] or (end.restart and self._allow_retries):
             return
         has_crashed = end.reason.kind not in ("normal", "shutdown")
-        should_have_stayed = end.restart and end.reason != RECYCLED
+        should_have_stayed = (
+            end.restart and end.reason != RECYCLED and end.path not in self._recurring
+        )
         if has_crashed or should_have_stayed:
             cause = f"{end.path} exited after {uptime:.1f} s ({one_line(str(end.reason))})"
             raise NotUp(cause, end.path)
@@ -117,6 +128,16 @@ def without_predecessors(history: Sequence[Report]) -> list[Report]:
                 first[report.path] = place
             restarts[report.path] = report.restarts
     return [one for place, one in enumerate(history) if place >= first.get(one.path, 0)]
+
+
+def recurring_programs(history: Sequence[Report], since: float) -> set[str]:
+    """Returns the children whose last run before `since` has ended with 0 and a restart."""
+    last = {
+        report.path: report.reason
+        for report in history
+        if isinstance(report, ChildExited) and report.restart and report.at < since
+    }
+    return {path for path, reason in last.items() if reason == NORMAL}
 
 
 def confirm_start(
@@ -151,7 +172,9 @@ def _confirm(
     seconds = {
         p: length for p, length in trial_seconds(control, rows).items() if is_in_any(p, paths)
     }
-    trials = Trials(seconds, since, allow_retries=allow_retries)
+    trials = Trials(
+        seconds, since, allow_retries=allow_retries, recurring=recurring_programs(history, since)
+    )
     for report in (*without_predecessors(history), *_received(control)):
         trials.add(report)
     # In a large tree, the history lacks the first starts.

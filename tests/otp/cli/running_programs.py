@@ -102,6 +102,8 @@ def node():
 @pytest.fixture
 def site(node, otp_main, project, monkeypatch):
     monkeypatch.setenv(RUNS_DIR, os.path.dirname(node.run_dir))
+    # A `LONG_TRIAL` is meant for the node. The commands that build a tree must not sit it out.
+    monkeypatch.setattr("otp.client.control.start_check.stable_seconds", lambda *arguments: 0)
     site = Site(node, project, otp_main)
     yield site
     site.end_jobs()

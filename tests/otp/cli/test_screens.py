@@ -175,8 +175,9 @@ def test_a_node_that_starts_without_a_child_says_why(shop):
 
     code, lines = shop.screen("run", "-d")
 
-    assert code == 0
+    assert code == 1
     assert "  │ ModuleNotFoundError: No module named 'requests'" in lines
+    assert not any("otp run -d" in line for line in lines)
 
 
 @pytest.mark.long
@@ -184,7 +185,7 @@ def test_replicas_in_a_crash_loop_share_an_entry(shop):
     shop.write("web.sh", SERVES)
     shop.write("job.sh", "printf '\\033[31mconnection refused\\033[0m\\n' >&2; exit 1")
     shop.tree(WEB + "}", "{id: job, command: [sh, job.sh], replicas: 3}", options=SLOW_RETRIES)
-    shop.start()
+    shop.piped("run", "-d")
     assert shop.piped("stop", "web").returncode == 0
     shop.wait_for("2 crashes in a row", 3)
 
@@ -213,7 +214,7 @@ def test_a_restarted_group_explains_its_children_and_names_the_node(shop):
 
     code, lines = shop.screen("restart", "app", "--name", "shop")
 
-    assert code == 0
+    assert code == 1
     assert "  │ ModuleNotFoundError: No module named 'requests'" in lines
     assert "next:  fix the cause, then use `otp restart shop/app/web --name shop`" in lines
 
@@ -231,7 +232,7 @@ def test_a_failed_update_names_a_child_that_somebody_has_stopped(shop):
 def test_a_status_that_is_too_long_ends_with_the_names(shop):
     shop.write("web.sh", TRACEBACK)
     shop.tree(*(f"{{id: w{n}, command: [sh, web.sh]}}" for n in range(8)), options=SLOW_RETRIES)
-    shop.start()
+    shop.piped("run", "-d")
     shop.wait_for("2 crashes in a row", 8)
 
     _, lines = shop.screen("status")

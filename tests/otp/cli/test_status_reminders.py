@@ -149,8 +149,8 @@ def test_the_env_file_of_a_worker_from_python_is_noted(otp_start, tmp_path):
     ("installed", "command", "expected"),
     [
         ("0.9.0", "0.9.0", ""),
-        ("0.9.0", "0.8.0", ""),
-        ("0.9.0", "0.9.0.dev0", ""),
+        ("0.9.0", "0.8.0", "may miss its problems"),
+        ("0.9.0", "0.9.0.dev0", "may miss its problems"),
         ("0.9.0", "0.10.0", "this command is 0.10.0"),
         ("0.10.0", "0.10.0", "0.10.0 is installed"),
         ("0.10.0", "0.8.0", "0.10.0 is installed"),
@@ -169,6 +169,24 @@ def test_the_node_is_compared_with_its_own_installation(
     texts = [one.text for one in notes.version_conditions(declared)]
     assert len(texts) == bool(expected)
     assert all(expected in text and "runs otp 0.9.0" in text for text in texts)
+
+
+@pytest.mark.long
+def test_an_older_command_neither_vouches_for_a_node_nor_installs_itself(
+    project, noted, otp_main, monkeypatch
+):
+    write(project, supervisors_yaml="{id: shop, children: []}")
+    succeed(project, "run", "-d")
+    monkeypatch.setattr(notes, "OTP_VERSION", "0.1.0")
+    monkeypatch.setattr("otp.cli.service_conflicts.OTP_VERSION", "0.1.0")
+
+    status = otp_main("status", "--strict")
+    assert status.returncode == 3
+    assert "may miss its problems" in status.stdout
+
+    install = otp_main("install-service", "supervisors.yaml", "--print")
+    assert install.returncode == 1
+    assert "would downgrade" in install.stderr
 
 
 @pytest.mark.long

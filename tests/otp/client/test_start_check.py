@@ -170,6 +170,19 @@ def test_a_reload_that_repairs_a_crash_loop_succeeds(otp_start):
     node.reload(tree("1001", ["sleep", "1000"]))
 
 
+@pytest.mark.long
+def test_a_worker_that_is_known_to_exit_when_it_is_done_may_do_so_again(otp_start):
+    def tree(queue):
+        return shop(otp.ChildSpec("worker", command=["true", queue], update=LONG))
+
+    node = otp_start(tree("old"))
+    eventually(lambda: any(row.next_start for row in node.processes()))
+
+    node.reload(tree("new"))
+    node.restart("worker")
+    node.restart("worker", rolling=True)
+
+
 @pytest.fixture
 def run_tree(tmp_path, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("OTP_RUNS_DIR", str(tmp_path_factory.mktemp("runs")))

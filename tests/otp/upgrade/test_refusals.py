@@ -213,7 +213,9 @@ def test_a_backoff_without_give_up(shop):
 
 @pytest.mark.long
 def test_a_running_update(shop):
-    shop.run(f"{{id: db, {SLEEP}, update: {{stable_for: 100}}}}")
+    shop.run(f"{{id: db, {SLEEP}}}")
+    shop.declare(f"{{id: db, {SLEEP}, update: {{stable_for: 100}}}}")
+    shop.must("reload")
     first = shop.pids()["shop/db"]
     command = shop.command("restart", "db", "--rolling")
     with subprocess.Popen(command, cwd=shop.folder) as update:
