@@ -15,6 +15,7 @@ from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
 from otp.core.pickled import Pickled, Reduced
 from otp.core.script import Need, Snapshot
 from otp.core.text import format_value
+from otp.worker import number_settings
 
 TASK_SECONDS_MAX = 365 * 24 * 3600.0
 """The longest time that a task may run. Later results are ignored."""
@@ -29,6 +30,8 @@ NAME_CHARS_MAX = 100
 """Longer names of functions are cut."""
 NAMES_MAX = 1024
 """The names of a script's functions whose pickles are kept."""
+bind_settings = number_settings.bind
+"""Pickles look for it here, since older workers have this module too."""
 
 
 class RunTask(Request[bytes], frozen=True, tag="otp.Run"):
@@ -66,7 +69,8 @@ class PackedFunction:
     """A function that is pickled once for many calls. Raises the errors of pickling it.
 
     It brings the global variables of a script that the function uses, as they are now. `needs` has
-    others, which the arguments of a call use. The default `snapshot` is the latest one.
+    others, which the arguments of a call use. The default `snapshot` is the latest one, and the
+    default `settings` are those of this thread.
     """
 
     def __init__(
@@ -74,12 +78,17 @@ class PackedFunction:
         function: Callable[..., Any],
         needs: frozenset[Need] = frozenset(),
         snapshot: Snapshot | None = None,
+        settings: number_settings.Settings | None = None,
     ) -> None:
         self.__name__ = task_name(function)
         self._function, self._needs = function, needs
         self._snapshot = snapshot = snapshot or script.snapshot
         self._others: dict[frozenset[Need], PackedFunction] = {}
         self._calls = 0
+        self._settings = _settings_for(snapshot) if settings is None else settings
+        if self._settings:
+            function = number_settings.attached(function, self._settings)
+
         data = _dump_name(function, needs, snapshot)
         if data is None and not needs:
             data = pickling.dumps_by_name(function)
@@ -106,7 +115,9 @@ class PackedFunction:
         if needs <= self._needs:
             return self
         if needs not in self._others:
-            self._others[needs] = PackedFunction(self._function, needs, self._snapshot)
+            self._others[needs] = PackedFunction(
+                self._function, needs, self._snapshot, self._settings
+            )
         return self._others[needs]
 
     def request(
@@ -122,6 +133,11 @@ class PackedFunction:
         elif self._dump_all is not None:
             data = self._dump_all()
         return RunCall(data, arguments, number, self._digest, self._program.id, is_last)
+
+
+def _settings_for(snapshot: Snapshot) -> number_settings.Settings:
+    """Workers that run the script, or are forks of it, keep their own, as in the standard pools."""
+    return {} if snapshot.runs else number_settings.current()
 
 
 def _dump_name(function: Any, needs: frozenset[Need], snapshot: Snapshot) -> bytes | None:
@@ -184,8 +200,9 @@ def _pack_call(
     snapshot: Snapshot,
 ) -> tuple[PackedFunction, bytes | Pickled]:
     data, needs = pickling.refer((arguments, keywords))
-    if snapshot.runs or getattr(function, "__module__", None) != script.MAIN:
-        return PackedFunction(function, needs, snapshot), data
+    settings = _settings_for(snapshot)
+    if snapshot.runs or settings or getattr(function, "__module__", None) != script.MAIN:
+        return PackedFunction(function, needs, snapshot, settings), data
     from otp.core.variables.script_variables import unchanged
 
     return unchanged(function, needs, snapshot, PackedFunction), data

@@ -164,6 +164,39 @@ with otp.start(tree) as node:
         node.start_task(add_and_sum, 19).result(60)
 """
 
+NUMBERS = """
+import decimal, numpy, otp, pytest
+
+class Amount:
+    value = decimal.Decimal(2)
+
+def third(amount=Amount()):
+    return str(amount.value / 3)
+async def later():
+    return third()
+def precise():
+    decimal.getcontext().prec = 5
+
+tree = otp.Supervisor("root", [otp.task_supervisor("tasks")])
+with otp.start(tree) as node, otp.Executor(1) as executor:
+    for digits in (28, 3, 28):
+        with decimal.localcontext(prec=digits):
+            results = {
+                executor.submit(third).result(60),
+                executor.submit(later).result(60),
+                *executor.map(third, [Amount()]),
+                *executor.map(third, [Amount()] * 2, chunksize=2),
+                node.start_task(third).result(60),
+            }
+            assert results == {third()}, results
+    with numpy.errstate(divide="raise"), pytest.raises(FloatingPointError):
+        executor.submit(numpy.divide, 1, 0).result(60)
+
+decimal.getcontext().prec = 3
+with otp.Executor(1, initializer=precise) as executor:
+    assert executor.submit(third).result(60) == "0.66667"
+"""
+
 LAZY = """
 __lazy_modules__ = ["decimal"]
 import decimal, sys, xml
@@ -250,6 +283,11 @@ def test_a_shared_object_gets_one_line_unless_the_executor_is_quiet(tmp_path, us
     before, notice = run(tmp_path, SHARING + use).stderr.splitlines()
     assert before == "after the quiet one"
     assert notice.startswith("otp: by_name and rows share an object")
+
+
+@pytest.mark.long
+def test_a_call_computes_with_the_callers_decimal_context_and_numpy_errors(tmp_path):
+    run(tmp_path, NUMBERS)
 
 
 @pytest.mark.long
