@@ -18,7 +18,7 @@ from otp.zygote import debugger
 
 
 class SetupError(Exception):
-    """The node's `setup` has failed in this worker; the text says why."""
+    """This worker lacks the node's `preload` or `setup`, or must not start; the text says why."""
 
 
 class WorkerSetup(msgspec.Struct, frozen=True):
@@ -27,7 +27,8 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     The modules in `reopened` leave something open, and may read `variables`. They must find the
     same files as in the zygote, so a worker imports them in the node's `folder`, as its user.
     `terminal` is for `breakpoint()`. `reasons` says why each module is not shared. Those in
-    `patching` apply gevent's patches.
+    `patching` apply gevent's patches, and those in `failed` have raised an error in the zygote.
+    `refusal` says why no worker may start.
     """
 
     preload: tuple[str, ...] = ()
@@ -38,6 +39,8 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     terminal: str = ""
     reasons: dict[str, str] = {}
     patching: frozenset[str] = frozenset()
+    failed: frozenset[str] = frozenset()
+    refusal: str = ""
 
     @property
     def function_module(self) -> str:
@@ -50,13 +53,16 @@ class WorkerSetup(msgspec.Struct, frozen=True):
 
     def run(self, spawn: Spawn) -> None:
         """Prepares this worker. Raises SetupError, or any error of the worker's own module."""
+        if self.refusal:
+            raise SetupError(self.refusal)
+
         self._set_breakpoint_hook(spawn)
         for name in self.preload:
-            if name not in sys.modules and not is_confined(spawn.child):
+            if name in self.failed or not is_confined(spawn.child):
                 try:
                     self._import(name, spawn)
-                except (Exception, SystemExit) as error:  # only a worker that needs it fails
-                    print(f"{spawn.path}: importing {name} failed: {error!r}", file=sys.stderr)
+                except (Exception, SystemExit) as error:
+                    raise SetupError(f"preload: {importer.import_failure(name, error)}") from error
         if self.function:
             try:
                 self._import(self.function_module, spawn)

@@ -173,14 +173,16 @@ def test_preload_may_extend_the_path_and_change_a_signature():
 @pytest.mark.parametrize(
     ("source", "cause"), [("1 / 0", "ZeroDivisionError"), ("os._exit(3)", "crashed or exited")]
 )
-def test_a_broken_preload_is_a_problem_only_if_another_import_fails(source, cause, tmp_path):
+def test_a_broken_preload_is_a_problem(source, cause, tmp_path):
     write(boot=source)
     first, second = problems()
     assert "spa_boot" in first and cause in first
     assert "spa_desk" in second
     write(desk=DESK)
     otp.loads(TREE)
-    assert run_otp("check", "tree.yaml", cwd=tmp_path).returncode == 0
+    done = run_otp("check", "tree.yaml", cwd=tmp_path)
+    assert done.returncode == 2
+    assert cause in done.stderr
 
 
 @pytest.mark.long

@@ -80,14 +80,11 @@ def test_a_library_that_opens_a_file_is_not_shared_either(write, otp_start):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("source", "warnings"), [("__otp_shared__ = True", 0), ("import mmap; m = mmap.mmap(-1, 1)", 1)]
-)
-def test_a_module_that_shares_on_purpose_stays_shared(write, otp_start, source, warnings):
-    write(inn_desk=OPENS + source + WORKER)
+def test_a_module_that_shares_on_purpose_stays_shared(write, otp_start):
+    write(inn_desk=OPENS + "__otp_shared__ = True" + WORKER)
     node = otp_start(tree(a={}, b={}))
     assert [ask(node, path, "os.read(fd, 1)") for path in "ab"] == [b"a", b"b"]
-    assert ["stays shared" in text for text in notices(node)] == [True] * warnings
+    assert notices(node) == []
 
 
 @pytest.mark.long
@@ -227,6 +224,7 @@ def test_a_setup_that_is_no_text_is_refused():
 UNSHARED = "__otp_shared__ = False\n"
 POOL = "import concurrent.futures\npool = concurrent.futures.ProcessPoolExecutor(1)\n"
 LOCK = "import multiprocessing\nlock = multiprocessing.Lock()\n"
+MAPPING = "import mmap\nmemory = mmap.mmap(-1, 1)\n"
 IN_NODE = f"import os\nif os.getpid() != {os.getpid()}:\n"  # the check imports in this process
 
 
@@ -241,15 +239,42 @@ def test_a_module_can_turn_sharing_off_for_itself_and_its_importers(write, otp_s
 
 
 @pytest.mark.long
+def test_a_module_with_a_lock_can_turn_sharing_off(write, otp_start):
+    write(inn_desk=UNSHARED + LOCK + WORKER)
+    assert ask(otp_start(tree(a={})), "a", "PID == os.getpid()")
+
+
 @pytest.mark.parametrize(
-    ("source", "is_shared"), [(POOL, True), ("import inn_own\n", True), (UNSHARED, False)]
+    "source",
+    [
+        OPENS + MAPPING,
+        pytest.param(OPENS + LOCK, marks=pytest.mark.long),
+        pytest.param(POOL + LOCK, marks=pytest.mark.long),
+        pytest.param("import inn_own\n" + LOCK, marks=pytest.mark.long),
+        pytest.param("import inn_own\n" + MAPPING, marks=pytest.mark.long),
+    ],
 )
-def test_a_lock_keeps_a_module_shared_unless_it_says_otherwise(write, otp_start, source, is_shared):
-    write(inn_own=UNSHARED, inn_desk=source + LOCK + WORKER)
-    node = otp_start(tree(a={}))
-    assert ask(node, "a", "PID != os.getpid()") == is_shared
-    (notice,) = notices(node)
-    assert ("stays shared" in notice) == is_shared
+def test_no_worker_starts_if_a_module_must_be_both_shared_and_private(write, source):
+    write(inn_own=UNSHARED, inn_desk=source + WORKER)
+    with pytest.raises(otp.StartError, match=r"module inn_desk .* a module of its own"):
+        otp.start(tree(a={}))
+
+
+AS_ROOT = [pytest.mark.long, pytest.mark.skipif(os.getuid() != 0, reason="needs root")]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        pytest.param({"fork": False}, marks=pytest.mark.long),
+        pytest.param({"user": "nobody"}, marks=AS_ROOT),
+    ],
+)
+def test_a_failing_preload_stops_the_start(write, fields):
+    write(inn_desk=WORKER, inn_boot="raise KeyError('DSN')")
+    with pytest.raises(otp.StartError, match=r"preload: .*inn_boot"):
+        otp.start(tree(a=fields), preload=["inn_boot"])
 
 
 @pytest.mark.long
@@ -331,15 +356,6 @@ def test_a_module_that_reads_its_env_keeps_its_start_method(write, otp_start, so
     write(inn_desk=source + "import inn_library, os; os.getenv('INN')" + WORKER)
     node = otp_start(tree(a={"env": {"INN": "1"}}))
     assert ask(node, "a", "inn_library.PID != os.getpid()") == is_fork
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("source", [POOL, "import inn_own\n"], ids=["pool", "switch"])
-def test_an_anonymous_mapping_keeps_a_module_shared(write, otp_start, source):
-    write(inn_own=UNSHARED, inn_desk=source + "import mmap; memory = mmap.mmap(-1, 1)" + WORKER)
-    node = otp_start(tree(a={}, b={}))
-    ask(node, "a", "memory.write(b'x')")
-    assert ask(node, "b", "memory[:]") == b"x"
 
 
 @pytest.mark.long
