@@ -26,7 +26,6 @@ def spec_for(spec: WireChild, folder: str) -> WireChild:
         limits=spec.limits and replace(spec.limits, stdin=""),  # the input is the program's
         logs=spec.logs,
         stop_signal=spec.stop_signal,
-        stop_group=spec.stop_group,
     )
 
 

@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 import re
 import sys
+import time
 import urllib.request
 import zipfile
 
 import pytest
 
 from otp.core.reports import BACKOFF
+from otp.supervisor.supervisor import START_SECONDS
 from tests.docs.pages import TEXTS
 from tests.docs.recipes import SECONDS_MAX, machine, recipe, wait_until
 from tests.support.ports import ports_in_a_row
@@ -110,6 +112,8 @@ def test_an_application_survives_a_crash_loop_and_a_broken_release(machine):
     type_in_shop(recipe(PAGE, "otp test-alert"))
     machine.wait_for_mail("-s shop: alert ops@example.org")
 
+    start_ends_at = time.monotonic() + START_SECONDS  # until then, a crash loop is a failed start
+    wait_until(lambda: time.monotonic() > start_ends_at)
     starts = type_in_shop("otp logs app/web").count("Starting gunicorn")
     type_in_shop("touch outage; otp signal app/worker/1 KILL")
     wait_until(has_reached_the_limit)

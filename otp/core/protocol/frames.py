@@ -483,12 +483,14 @@ class Forked(Control, frozen=True):
 class SendSignal(Control, frozen=True):
     """Node to zygote: send a Unix signal to a child. Only its parent can rule out a reused pid.
 
-    With `group`, also to its subprocesses, but not to those that have left its process group.
+    With `group`, also to its subprocesses, but not to those that have left its process group. With
+    `then_group`, the subprocesses get it only when the child has exited.
     """
 
     serial: int
     signal: int
     group: bool = False
+    then_group: bool = False
 
 
 class Reaped(Control, frozen=True):

@@ -75,8 +75,8 @@ def test_a_module_that_ends_the_interpreter_when_imported(tmp_path: Path) -> Non
     (tmp_path / "leaver.py").write_text("import sys; sys.exit('bye')", encoding="utf-8")
     sys.path.insert(0, str(tmp_path))
     try:
-        with otp.start(tree(otp.ChildSpec("c", w.Counter)), preload=["leaver"]) as node:
-            assert node.call("c", w.Add(1)) == 1
+        with pytest.raises(otp.StartError, match=r"preload: .*SystemExit: bye"):
+            otp.start(tree(otp.ChildSpec("c", w.Counter)), preload=["leaver"])
     finally:
         sys.path.remove(str(tmp_path))
 

@@ -186,7 +186,7 @@ def test_it_is_stopped_by_its_own_signal(on_shared_node: Grow, tmp_path: Path) -
 
 
 def test_its_subprocesses_get_the_signal_if_wanted(on_shared_node: Grow, tmp_path: Path) -> None:
-    """Without `stop_group`, they are killed after the program has exited."""
+    """Without `stop_group`, they would wait for the exit of the script, which traps it."""
     file = tmp_path / "file"
     inner = f"trap 'echo saved >>{file}; exit' TERM; echo up >>{file}; while :; do sleep 0.05; done"
     code = f"{SH} -c {shlex.quote(inner)}; echo end >>{file}"
@@ -238,6 +238,7 @@ SAVER = "trap 'sleep 0.2; echo saved >>{file}; exit' TERM; echo up >>{file}; {lo
     ],
     ids=["finishes", "never finishes"],
 )
+@pytest.mark.parametrize("stop_group", [False, True])
 def test_a_group_has_time_to_finish_after_its_first_process(
     on_shared_node: Grow,
     tmp_path: Path,
@@ -245,12 +246,13 @@ def test_a_group_has_time_to_finish_after_its_first_process(
     shutdown: float,
     end: list[str],
     reason: otp.Reason,
+    stop_group: bool,
 ) -> None:
     """A shell without a trap exits at once. What it has started may still save its state."""
     file = tmp_path / "file"
     inner = shlex.quote(SAVER.format(file=file, loop=loop))
     command = (SH, "-c", f"{SH} -c {inner}; true")
-    node = on_shared_node(one("sh", *command, stop_group=True, shutdown=shutdown))
+    node = on_shared_node(one("sh", *command, stop_group=stop_group, shutdown=shutdown))
     eventually(lambda: list(lines(file)) == ["up"])
     with node.expect(otp.ChildExited, "root/sh") as exited:
         node.terminate_child("/", "sh")
@@ -393,11 +395,28 @@ def test_a_scheduled_job_runs_when_asked_with_the_env_file_of_today(
     assert job.next_start > time.time()
 
 
-def test_a_server_killed_behind_its_wrapper_is_reported(
+def test_a_subprocess_that_has_left_the_group_is_killed_and_reported(
     on_shared_node: Grow, tmp_path: Path
 ) -> None:
-    node = on_shared_node(one("sh", SH, "-c", f"sleep 1000 & : >{tmp_path}/up; wait"))
+    node = on_shared_node(
+        one("sh", SH, "-c", f"setsid {SH} -c ': >{tmp_path}/up; exec sleep 1000' & wait")
+    )
     eventually((tmp_path / "up").exists)
     with node.expect(otp.OrphansKilled, "root/sh") as killed:
         node.terminate_child("/", "sh")
-    assert "stop_group: true" in killed.report.text
+    assert "leave the process group" in killed.report.text
+
+
+def test_a_master_gets_the_stop_signal_before_its_workers(
+    on_shared_node: Grow, tmp_path: Path
+) -> None:
+    file = tmp_path / "file"
+    loop = "while :; do sleep 0.02; done"
+    worker = f"trap 'echo worker >>{file}; exit' USR1; echo up >>{file}; {loop}"
+    master = f"trap 'sleep 0.2; echo master >>{file}; exit' USR1; ({worker}) & wait"
+    node = on_shared_node(one("web", SH, "-c", master, stop_signal="SIGUSR1"))
+    eventually(lambda: list(lines(file)) == ["up"])
+
+    node.terminate_child("/", "web")
+
+    assert list(lines(file)) == ["up", "master", "worker"]

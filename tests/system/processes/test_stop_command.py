@@ -201,12 +201,14 @@ def test_a_cancelled_start_runs_it(otp_start, db, tmp_path, background):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("field", "name", "rest"), [("stop_group", "TERM", "wait"), ("daemon", "USR1", "")]
+    ("field", "name", "rest"),
+    [("", "TERM", "wait"), ("stop_group", "TERM", "wait"), ("daemon", "USR1", "")],
 )
 def test_subprocesses_can_finish(on_shared_node, db, tmp_path, field, name, rest):
     trap = f"trap 'sleep 0.1; echo saved >>log; exit' {name}"
     code = f"({trap}; echo $$ >pids; while :; do sleep 0.02; done) & {rest}"
-    node = on_shared_node(root(db(STOPS, command=["sh", "-c", code], **{field: True})))
+    fields = {field: True} if field else {}
+    node = on_shared_node(root(db(STOPS, command=["sh", "-c", code], **fields)))
     (launcher,) = pids_in(tmp_path)
     if field == "daemon":
         eventually(lambda: not psutil.pid_exists(launcher))
