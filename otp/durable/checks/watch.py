@@ -85,7 +85,8 @@ class FitWatch:
     def stats(self) -> FitStats:
         self.review()
         record = self._copy.table.notes.fit
-        is_checking = self._check is not None or not record.cls
+        # A writer of 0.3 or earlier never saves a record, so its follower's own check must do.
+        is_checking = self._check is not None or (not record.cls and self._checked is None)
         needs_check = record.cls != self._own and not record.trusts(self._own)
         verdict = self._verdict
         return FitStats(

@@ -57,12 +57,11 @@ class LaterServer(_LaterHandle):
 
     def call(self, request: Request[Any]) -> None:
         """Sends a request to `handle_call` after the commit, until it is answered."""
-        to = wire_address(self._to)
-        encoding, body = codec.dump(request, to=to) if isinstance(request, Request) else (None, b"")
+        encoding, body = codec.dump(request) if isinstance(request, Request) else (None, b"")
         if encoding != MSGPACK:
             raise TypeError(
                 f"later: {codec.describe(request)} cannot be saved unchanged; use an otp.Request "
-                "whose fields have exactly their annotated types"
+                "whose fields have exactly their annotated types, and only plain values under `Any`"
             )
         self._plan("call", {"request": request}, body, 0.0)
 

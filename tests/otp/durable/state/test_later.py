@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from decimal import Decimal
+from typing import Any
 
 import pytest
 
@@ -16,6 +18,14 @@ from tests.support.errors import raises
 
 SECONDS = 60
 DAY = 24 * 3600
+
+
+class Note(otp.Request[None]):
+    value: Any
+
+
+class Notebook(otp.Actor):
+    def note(self, value: Any) -> None: ...
 
 
 @pytest.fixture
@@ -66,6 +76,9 @@ def test_a_unit_test_sees_the_arguments_as_they_were_sent():
         (lambda later: later(Mailer, "a").send(Item("a", set())), "gate would not be read"),
         (lambda later: later(MailServer, "a").call("text"), "str cannot be saved"),
         (lambda later: later(MailServer, "a").call(Mail(object())), "Mail cannot be saved"),
+        (lambda later: later(MailServer, "a").call(Note(Decimal(1))), "Note cannot be saved"),
+        (lambda later: later(MailServer, "a@b").call(Note([(1, 2)])), "Note cannot be saved"),
+        (lambda later: later(Notebook, "a").note(Decimal(1)), "value would not be read"),
     ],
 )
 def test_a_wrong_call_is_refused_in_the_method(use, text):
