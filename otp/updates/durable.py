@@ -165,7 +165,8 @@ class DurableSteps:
                 outcome=f"{UNCHANGED} ({OVERRIDE})",
             )
         self._summary.warn(
-            f"{display_path} changes its `dir` to {after}, and its data stays in {before}"
+            f"{display_path} changes its `dir` to {after}, and its data stays in {before}; "
+            f"if it refuses calls, restore a backup or use `otp durable {display_path} --init`"
         )
         return False
 
