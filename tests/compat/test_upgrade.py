@@ -8,10 +8,12 @@ import os
 import shutil
 import sys
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
 import otp
+from otp.testing import eventually
 from tests.compat.releases import releases
 from tests.compat.sandbox import sandbox
 from tests.otp.upgrade.shops import DB, WORKER, Shop
@@ -105,6 +107,24 @@ def test_a_child_with_another_user_must_state_inherit_env(shop, monkeypatch, inh
     shop.must("restart", "web")
     variables = Path(f"/proc/{shop.pids()['shop/web/0']}/environ").read_text()
     assert ("DATABASE=secret" in variables) == (inherits == "true")
+
+
+def test_a_node_of_0_9_0_without_a_limit_keeps_retrying_after_an_upgrade(shop):
+    script = "echo >>tries; test ! -e outage && exec sleep 600"
+    app = f"{{id: app, children: [{{id: job, command: [sh, -c, '{script}'], replicas: 2}}]}}"
+    install(shop, code_of(WITH_UPGRADE[0], shop.base))
+    before = shop.run(DB, app)
+    shop.python = sys.executable
+
+    shop.must("diff")
+    shop.must("reload")
+    shop.must("upgrade")
+    shop.must("diff")
+    shop.write("outage", "")
+    shop.must("kill", "app/job/0")
+
+    eventually(lambda: len((shop.folder / "tries").read_text()) > 4, within=30)
+    assert shop.pids() == before | {"shop/app/job/0": ANY}
 
 
 def test_a_node_of_0_8_0_needs_one_last_restart(shop):
