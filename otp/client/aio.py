@@ -300,7 +300,7 @@ class AsyncNode(AsyncNames):
         """
         return self.client.states(cls, path, after=after, timeout=timeout)
 
-    async def cast(self, to: Address, message: Any) -> None:
+    async def cast(self, to: Address, message: Any, *, timeout: float = 5.0) -> None:
         """Sends a message to the `handle_cast` of a process, without waiting for it to be handled::
 
             await node.cast("cache", Forget("colour"))
@@ -308,12 +308,12 @@ class AsyncNode(AsyncNames):
         `to` is a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b. If the
         process is down, the message is lost without an error.
 
-        Raises Overloaded if the node has stopped reading messages, and NotRunning or Disconnected
-        if it cannot be reached.
+        If the process is far behind, it waits, and raises Overloaded after `timeout` seconds.
+        Raises NotRunning or Disconnected if the node cannot be reached.
         """
-        await self.client.cast(to, message)
+        await self.client.cast(to, message, timeout=timeout)
 
-    async def send(self, to: Address, message: Any) -> None:
+    async def send(self, to: Address, message: Any, *, timeout: float = 5.0) -> None:
         """Sends a message to the `handle_info` of a process, without waiting for it to be handled::
 
             await node.send("cache", Expire())
@@ -321,10 +321,10 @@ class AsyncNode(AsyncNames):
         `to` is a path ("pool/w1"), a name, a pid or an `otp.Via`; "counter@b" is on node b. If the
         process is down, the message is lost without an error.
 
-        Raises Overloaded if the node has stopped reading messages, and NotRunning or Disconnected
-        if it cannot be reached.
+        If the process is far behind, it waits, and raises Overloaded after `timeout` seconds.
+        Raises NotRunning or Disconnected if the node cannot be reached.
         """
-        await self.client.send(to, message)
+        await self.client.send(to, message, timeout=timeout)
 
     async def lane(self, to: str, *, timeout: float = 5.0) -> AsyncLane:
         """Opens a direct connection to the process at `to`, for many or large messages::

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from otp.core import codec
 from otp.core.errors import CallTimeout, Disconnected
 from otp.core.messages import Address, wire_address
-from otp.core.protocol.frames import CALL, CAST, ERROR, REPLY, SINGLETONS
+from otp.core.protocol.frames import CALL, CAST, ERROR, REPLY, SINGLETONS, Envelope
 from otp.core.protocol.singleton_addresses import SingletonAddresses, decode_addresses
 from otp.worker.mailbox import PendingCall, disconnected
 
@@ -17,6 +17,7 @@ class Channel(Protocol):
     """See `otp.client.client.Channel`."""
 
     pid: str
+    is_intact: bool
     singletons: SingletonAddresses | None
 
     @property
@@ -24,6 +25,10 @@ class Channel(Protocol):
     @property
     def readable(self) -> bool: ...
     def frame_of(self, kind: int, to: Address, ref: int, message: Any, ttl: int) -> bytes: ...
+    def post(
+        self, kind: int, to: str, message: Any, timeout: float, take: Callable[[Envelope], None]
+    ) -> None: ...
+    def take_notice(self, received: Envelope) -> None: ...
     def send(self, frame: bytes, deadline: float | None = None) -> bool: ...
     def receive(self, deadline: float | None) -> bytes | None: ...
 
@@ -38,8 +43,32 @@ class ChannelWire:
         self.is_usable = True
 
     def cast(self, to: Address, message: Any) -> None:
-        if not self._send(self._channel.frame_of(CAST, to, 0, message, 0)):
+        if not self._post(wire_address(to), message):
             raise Disconnected(what=f"cast {codec.describe(message)}", to=wire_address(to))
+
+    def _post(self, to: str, message: Any) -> bool:
+        channel = self._channel
+        if not hasattr(channel, "post"):  # a process of 0.9.0 lacks it. Delete in 0.12.0
+            return self._send(channel.frame_of(CAST, to, 0, message, 0))
+        if not self.is_usable:
+            return False
+        try:
+            channel.post(CAST, to, message, 0.0, self._take_answer)
+        except EOFError:
+            if channel.is_intact:  # from pickling the message
+                raise
+            return False
+        finally:
+            self.is_usable = channel.is_intact
+        return True
+
+    def _take_answer(self, answer: Envelope) -> None:
+        if answer.kind in (REPLY, ERROR) and answer.ref in self._calls:
+            self._calls.pop(answer.ref).answered(answer)
+        elif hasattr(self._channel, "take_notice"):
+            self._channel.take_notice(answer)
+        elif answer.kind == SINGLETONS:  # in a process of 0.9.0. Delete in 0.12.0
+            self._channel.singletons = decode_addresses(answer.body)
 
     def send_call(self, call: PendingCall) -> None:
         ttl = codec.ttl_ms(call.seconds)
@@ -58,11 +87,7 @@ class ChannelWire:
         channel = self._channel
         try:
             while self.is_usable and (frame := channel.receive(deadline)) is not None:
-                answer = codec.decode_frame(frame)
-                if answer.kind == SINGLETONS:
-                    channel.singletons = decode_addresses(answer.body)
-                elif answer.kind in (REPLY, ERROR) and answer.ref in self._calls:
-                    self._calls.pop(answer.ref).answered(answer)
+                self._take_answer(codec.decode_frame(frame))
                 if not channel.readable:
                     break
         except EOFError:

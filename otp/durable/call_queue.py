@@ -7,19 +7,21 @@ of the disk. A call is repeated with the same number until it is answered, or it
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 from typing import Any
 
 import msgspec
 
 from otp.core.messages import Reason
 from otp.core.protocol.frames import Failure
+from otp.core.protocol.receipts import CAST_WEIGHT, PACED_BYTES_MAX
 from otp.durable.rows import Answer, Call, Calls
 from otp.durable.state.outbox import pause_after
 
 BATCH_CALLS_MAX, BATCH_BYTES = 256, 1 << 20
 """A batch gets no further call at this length, or at this size."""
 WAITING_MAX, WAITING_BYTES_MAX = 10_000, 64 << 20
-"""Calls that wait for one shard. More of them fail as `Overloaded`."""
+"""Calls that wait for one shard. More of them fail as `Overloaded`, except for paced casts."""
 CRASHES_MAX = 2
 """A call fails when its shard has crashed so often with it, the last time with no other call."""
 CRASH_FAILURES = 2
@@ -39,6 +41,8 @@ class Waiting(msgspec.Struct, eq=False):
     until: float
     later: str = ""
     crashes: int = 0
+    patience: float = 0.0
+    """For a paced cast: how long its shard may fail. A shard that is only slow keeps it."""
 
     def give_up(self) -> None:
         """Nobody waits for the answer any more."""
@@ -65,25 +69,43 @@ class CallQueue:
         self._front = front
         self._last_number = self._bytes = 0
         self._sent_at = self._causes_wait_until = 0.0
+        self._failing_since = inf
         # A shard that crashes forgets its pauses, and makes its deferred calls again. So their
         # crashes are counted here, by id, each with the time before which it is refused.
         self._suspects: dict[str, tuple[int, float]] = {}
 
     def add(
-        self, key: str, body: bytes, sender: Any, until: float, now: float, later: str = ""
+        self,
+        key: str,
+        body: bytes,
+        sender: Any,
+        until: float,
+        now: float,
+        later: str = "",
+        *,
+        is_paced: bool = False,
     ) -> Waiting:
         """Adds a call, or finishes it at once if the queue is full."""
-        while self.unsent and self.unsent[0].until <= now:
+        while self.unsent and self._has_expired(self.unsent[0], now):
             self._finish(self.unsent.popleft(), None)
         self._last_number += 1
         self._bytes += len(body)
         waiting = Waiting(Call(self._last_number, key, body), sender, until, later)
-        if len(self.unsent) < WAITING_MAX and self._bytes <= WAITING_BYTES_MAX:
+        has_room = len(self.unsent) < WAITING_MAX and self._bytes <= WAITING_BYTES_MAX
+        if is_paced:
+            waiting.patience = until - now
+            has_room = self._bytes + CAST_WEIGHT * len(self.unsent) <= PACED_BYTES_MAX
+        if has_room:
             self.unsent.append(waiting)
         else:
             limit = f"{WAITING_MAX} calls or {WAITING_BYTES_MAX} bytes for one shard"
             self._finish(waiting, Answer(failure=Failure("overloaded", limit)))
         return waiting
+
+    def _has_expired(self, waiting: Waiting, now: float) -> bool:
+        if waiting.patience and not waiting.call.repeated:
+            return max(waiting.until, self._failing_since + waiting.patience) <= now
+        return waiting.until <= now
 
     def next_batch(self, now: float) -> Calls | None:
         """Returns the batch to send, unless one is on its way, or no call waits."""
@@ -97,11 +119,14 @@ class CallQueue:
             if self.sent and (self.sent[0].crashes or waiting.crashes):
                 break
             self.unsent.popleft()
-            if waiting.until <= now:
+            if self._has_expired(waiting, now):
                 self._finish(waiting, None)
             elif paused_until and now < max(paused_until, self._causes_wait_until):
                 self._finish(waiting, _down(Reason("crash", "this call has crashed its shard")))
             else:
+                if waiting.patience and not waiting.call.repeated:
+                    began_at = min(now, self._failing_since)
+                    waiting.until = max(waiting.until, began_at + waiting.patience)
                 self.sent.append(waiting)
                 size += len(waiting.call.body)
         calls, self._sent_at = [waiting.call for waiting in self.sent], now
@@ -115,6 +140,7 @@ class CallQueue:
     def answered(self, answers: list[Answer]) -> None:
         """The shard has answered the first calls of the batch, and has not begun the others."""
         self.may_exit = False
+        self._failing_since = inf
         sent, self.sent = self.sent, []
         for waiting, answer in zip(sent, answers, strict=False):
             self._suspects.pop(waiting.later, None)
@@ -123,6 +149,7 @@ class CallQueue:
 
     def failed(self, crash: Reason | None, now: float) -> None:
         """The batch has no answer, but may have been saved. `crash`: why its shard has exited."""
+        self._failing_since = min(self._failing_since, now)
         if crash is not None and self.may_exit:
             self.may_exit = False
             crash = None

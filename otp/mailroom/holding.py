@@ -11,8 +11,9 @@ from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from otp.core.codec import encode_frame
-from otp.core.large import LARGE_QUEUE_BYTES_MAX, QueueLoad, large_sizes, weight
+from otp.core.large import LARGE_QUEUE_BYTES_MAX, QueueLoad, large_sizes, size_of, weight
 from otp.core.protocol.frames import CALL, Envelope, Failure
+from otp.core.protocol.receipts import PACED_BYTES_MAX, is_paced
 from otp.mailroom.endpoint import CALLS_MAX, QUEUE_BYTES_MAX, CallKey, call_deadline
 
 FRAMING_BYTES = 4
@@ -40,6 +41,7 @@ class HeldMessages:
         self._messages: dict[CallKey | int, HeldMessage] = {}  # calls by key, others by number
         self._numbers = itertools.count()
         self._calls = 0
+        self._bytes = 0
         self._load = QueueLoad()
         self._expires = math.inf  # no deadline is earlier
 
@@ -67,6 +69,7 @@ class HeldMessages:
         self._expires = min(self._expires, message.deadline)
         self._calls += envelope.kind == CALL
         self._load.add(frame)
+        self._bytes += size_of(frame)
         return None
 
     def cancel(self, call: CallKey) -> bool:
@@ -115,6 +118,8 @@ class HeldMessages:
     def _exceeded_limit(self, envelope: Envelope, frame: bytes) -> str:
         if envelope.kind == CALL and self._calls >= CALLS_MAX:
             return f"{CALLS_MAX} calls"
+        if is_paced(envelope) and self._bytes + size_of(frame) <= PACED_BYTES_MAX:
+            return ""
         held = self._load.weight + FRAMING_BYTES * len(self._messages)
         if held and held + weight(frame) > QUEUE_BYTES_MAX:
             return f"{QUEUE_BYTES_MAX} bytes"
@@ -125,3 +130,4 @@ class HeldMessages:
     def _subtract(self, message: HeldMessage) -> None:
         self._calls -= message.envelope.kind == CALL
         self._load.remove(message.frame)
+        self._bytes -= size_of(message.frame)

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
 from otp.core import codec
-from otp.core.errors import NoProcess, NotRestarted, OtpError, SomeFailed, Undecodable
+from otp.core.errors import NoProcess, NotRestarted, OtpError, Overloaded, SomeFailed, Undecodable
 from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import NODE
 from otp.core.requests import PlacesOf, WhichChildren, WillRun, whereis
@@ -23,6 +23,8 @@ from otp.worker.overlap import Overlap, Step, Wire
 from otp.worker.task import result_of, run
 
 RESTART_POLL_SECONDS = 0.05
+ROOM_POLL_SECONDS = 0.005
+"""How often a caller that blocks tries a cast again whose receiver is far behind."""
 _SUPERVISOR_PID = re.compile(r"<[^@]*\.s\d+@")
 
 Lend = Callable[[], AbstractContextManager[Wire]]
@@ -227,7 +229,20 @@ class AllMethod:
             if not is_cast:
                 return await AwaitedMethod(owner, method, to, seconds)._call(request)
             request.is_cast = True
-            return await result_of(owner.cast(to, request))
+            if owner.awaits:
+                request.pace = to, seconds
+                return await owner.cast(to, request)
+
+            # A blocking wait for one member would delay all others.
+            request.pace = to, 0.0
+            deadline = time.monotonic() + seconds
+            while True:
+                try:
+                    return owner.cast(to, request)
+                except Overloaded:
+                    if time.monotonic() >= deadline:
+                        raise
+                await owner.pause(ROOM_POLL_SECONDS)
 
         limits = members.timeout, method.timeout, CALL_SECONDS
         round_ = Round(

@@ -80,6 +80,7 @@ from otp.core.requests import (
     RegistryEntry,
     WhichGroups,
 )
+from otp.worker.pacing import CAST_SECONDS, send_to_all
 
 CallNode = Callable[[Any], Any]
 """Sends a request to the own node and returns the reply."""
@@ -152,7 +153,7 @@ def decode_entries(entries: list[RegistryEntry]) -> list[tuple[Pid, Any]]:
 class RegistryMixin:
     """Looks up registered processes, for servers and for programs with a node."""
 
-    send: Callable[[str, Any], None]
+    send: Callable[..., None]
 
     def _otp_call_node(self, request: Any) -> Any:
         raise NotImplementedError
@@ -166,9 +167,13 @@ class RegistryMixin:
         keys: list[str] = self._otp_call_node(KeysOf(registry, pid))
         return keys
 
-    def dispatch(self, registry: str, key: str, message: Any) -> int:
-        """Sends a message to each process with this key. Returns the number of processes."""
-        entries = self._otp_call_node(Lookup(registry, key))
-        for entry in entries:
-            self.send(entry.pid, message)
-        return len(entries)
+    def dispatch(
+        self, registry: str, key: str, message: Any, *, timeout: float = CAST_SECONDS
+    ) -> int:
+        """Sends a message to each process with this key. Returns the number of processes.
+
+        If it raises Overloaded for one, as `send` does, the others have still got the message.
+        """
+        pids = [entry.pid for entry in self._otp_call_node(Lookup(registry, key))]
+        send_to_all(pids, lambda pid, seconds: self.send(pid, message, timeout=seconds), timeout)
+        return len(pids)

@@ -279,6 +279,11 @@ class FrameSocket:
             if self._spare is not None:
                 self._spare.restore()
 
+    @property
+    def written(self) -> int:
+        """The bytes that have left the queue. `written + waiting` is the place of its end."""
+        return self._flushed
+
     def load_with(self, frame: bytes) -> int:
         """Returns how full the queue would be with this frame, for comparison with its limit.
 

@@ -1,16 +1,52 @@
 """The protocol that tells a sender how far the receiver of its casts has come.
 
-A request for a receipt is a call of `otp.sys` that queues behind the casts. So it follows them
-through restarts, keys and other nodes, and fails like any call if the receiver is gone.
+1. A cast or `send` of a program is paced: its `ref` names the sender's window for the address.
+   Queues take it even above their limits, since the window is its limit.
+2. After half a window, the sender asks for a receipt. The request is a call of `otp.sys` that
+   queues behind the casts. So it follows them through restarts, keys and other nodes, and fails
+   like any call if the receiver is gone. The answer says that all casts before it have begun.
+3. A slow receiver may need minutes for half a window. Meanwhile it sends credits: an INFO with the
+   encoding SYSTEM, the window in `ref`, and the weight of the casts that it has begun in `ttl`.
+
+All these messages have a `ref` below REPEATED, which no other message has.
+
+The parts are `otp.worker.windows` (decisions), `otp.worker.pacing` (waiting), and
+`otp.mailroom.pool_receipts`.
 """
 
 from __future__ import annotations
 
 from otp.core.codec import encode
-from otp.core.protocol.frames import CALL, SYSTEM, Envelope
+from otp.core.large import LargeBody
+from otp.core.protocol.frames import CALL, INFO, REPEATED, SYSTEM, Envelope
 
+WINDOW = 1024 * 1024
+"""The weight of the casts that one process may have waiting at one address."""
+CAST_WEIGHT = 512
+"""Each cast weighs this much more than its body, so a window takes about 2,000 small ones."""
+FULL_BYTES, DISCOUNT = 16 * 1024, 16
+"""Beyond the first bytes of a body, only one in so many counts. Long casts would otherwise each
+need a receipt."""
+PACED_BYTES_MAX = 2 * 1024 * 1024 * 1024
+"""Paced casts that a queue takes above its limit. Only a crowd of senders can reach this."""
 REQUEST = encode({"type": "otp.Receipt"})
 """The body of a request. Versions up to 0.9.0 answer it with an error, which serves as well."""
+RECEIPT = encode(None)
+"""The body of the answer."""
+
+
+def weight_of(body: bytes) -> int:
+    """Returns what a cast counts against its window."""
+    size = len(body)
+    weight = size if size <= FULL_BYTES else FULL_BYTES + (size - FULL_BYTES) // DISCOUNT
+    if type(body) is LargeBody:  # many casts may bring the same shared value, so each counts little
+        weight += min(sum(file.size for file in body.file.shared), WINDOW) // DISCOUNT
+    return weight + CAST_WEIGHT
+
+
+def is_paced(envelope: Envelope) -> bool:
+    """Whether a message belongs to this protocol."""
+    return envelope.ref < REPEATED
 
 
 def request_frame(to: str, frm: str, ref: int) -> bytes:
@@ -21,3 +57,13 @@ def request_frame(to: str, frm: str, ref: int) -> bytes:
 def is_request(envelope: Envelope) -> bool:
     """Whether a message asks for a receipt."""
     return envelope.codec == SYSTEM and envelope.kind == CALL and envelope.body == REQUEST
+
+
+def credit_frame(to: str, frm: str, window: int, weight: int) -> bytes:
+    """Returns the message that casts of this weight have begun."""
+    return encode(Envelope(INFO, to, frm, window, weight, 0, SYSTEM))
+
+
+def is_credit(envelope: Envelope) -> bool:
+    """Whether a message is from `credit_frame`."""
+    return envelope.codec == SYSTEM and envelope.kind == INFO and envelope.ref < REPEATED

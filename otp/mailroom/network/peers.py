@@ -20,6 +20,7 @@ from otp.core.loop.reactor import Reactor, Timer
 from otp.core.network.tcp import Connected, Connecting
 from otp.core.network.transport import FrameSocket, ProtocolError
 from otp.core.protocol.frames import CALL, HELLO, Envelope, MailroomConfig
+from otp.core.protocol.receipts import PACED_BYTES_MAX, is_paced
 from otp.core.text import is_id, split_host_port
 from otp.mailroom.endpoint import Endpoint
 from otp.mailroom.network.handshake import HANDSHAKE_SECONDS_MAX, TIMED_OUT, ConnectionHandshake
@@ -388,6 +389,7 @@ class Peer:
         self._first_problem = ""
         self._backlog: list[tuple[Envelope, bytes]] = []
         self._backlog_bytes = 0
+        self._paced_bytes = 0  # paced casts in the backlog have a limit of their own
         self._refuse_until = 0.0
         self._refuse_seconds = REFUSE_SECONDS_FIRST
         self._reconnects = 0
@@ -404,10 +406,13 @@ class Peer:
         """
         if not self.connect() or (self.silent and envelope.kind == CALL):
             return "down"
-        if self._backlog and self._backlog_bytes + len(frame) > BACKLOG_BYTES_MAX:
+        if is_paced(envelope) and self._paced_bytes + len(frame) <= PACED_BYTES_MAX:
+            self._paced_bytes += len(frame)
+        elif self._backlog and self._backlog_bytes + len(frame) > BACKLOG_BYTES_MAX:
             return "full"
+        else:
+            self._backlog_bytes += len(frame)
         self._backlog.append((envelope, frame))
-        self._backlog_bytes += len(frame)
         return ""
 
     def connect(self) -> bool:
@@ -482,10 +487,17 @@ class Peer:
         channel.send(hello(self._config.node, self.name, self._config.listen))
         process = f"mailroom@{self.name}"
         self.endpoint = Endpoint(channel, process, "node", remote=True, node=self.name)
-        for _, frame in self._backlog:
-            channel.send(frame)
-        self._backlog, self._backlog_bytes = [], 0
+        for envelope, frame in self._backlog:
+            if is_paced(envelope):
+                self.endpoint.send(envelope, frame)  # which keeps room for replies behind them
+            else:
+                channel.send(frame)
+        self._clear_backlog()
         self._connected(self)
+
+    def _clear_backlog(self) -> None:
+        self._backlog = []
+        self._backlog_bytes = self._paced_bytes = 0
 
     def disconnect(self, problem: str) -> bool:
         """Closes the connection, or stops connecting, and calls `disconnected`.
@@ -504,7 +516,7 @@ class Peer:
             endpoint.close()
             self._count_loss()
         unsent = [envelope for envelope, _ in self._backlog]
-        self._backlog, self._backlog_bytes = [], 0
+        self._clear_backlog()
         self._back_off()
         self._disconnected(self, problem, unsent)
         return True

@@ -249,8 +249,8 @@ def test_a_full_write_buffer_is_written_before_the_handler_returns(world: World)
 
     reading = threading.Thread(target=read)
     reading.start()
-    for _ in range(100):
-        world.process.cast("x", Note("x" * 100_000))
+    for number in range(100):
+        world.process.cast(f"x{number}", Note("x" * 100_000))
         sock = world.process._mailroom.sock
         assert sock is not None
         assert sock.waiting <= mailbox.WRITE_BUFFER_BYTES_MAX + 101_000, "one more than that"
