@@ -12,6 +12,7 @@ import inspect
 import selectors
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
 
@@ -40,8 +41,9 @@ class AsyncActorLoop(ActorLoop):
 
     _scheduler: AsyncScheduler
     _starting: asyncio.Task[None] | None = None
+    _hook: asyncio.Task[None] | None = None
     _failure: BaseException | None = None
-    _is_serving = False
+    _is_serving = _is_paused = False
 
     def _new_scheduler(self, actor: Actor) -> AsyncScheduler:
         return AsyncScheduler(self._process, actor, self._loop, self._crash, self._context)
@@ -69,13 +71,40 @@ class AsyncActorLoop(ActorLoop):
 
     def _handle_until_shutdown(self) -> None:
         self._handle_continues()
+        self._run_loop()
+        while self._is_paused:
+            self._is_paused = False
+            if self._process.is_state_wanted:
+                super()._offer_state(self._server._otp_actor)
+            self._run_loop()
+
+    def _run_loop(self) -> None:
         try:
             self._is_serving = True
-            self._loop.run_forever()
+            if self._failure is None:
+                self._loop.run_forever()
         finally:
             self._is_serving = False
         if self._failure is not None:
             raise self._failure
+
+    def _offer_state(self, owner: object) -> None:
+        """Leaves the event loop first, so that no task changes the state once it is sent."""
+        self._is_paused = True
+        self._loop.stop()
+
+    def _run_hook(self, hook: Callable[[], Any]) -> None:
+        async def run() -> None:
+            if inspect.isawaitable(result := hook()):
+                await result
+
+        self._hook = asyncio.Task(run(), loop=self._loop, context=self._context)
+        with suppress(asyncio.CancelledError):
+            self._loop.run_until_complete(self._hook)
+        self._hook = None
+
+    def _has_work(self) -> bool:
+        return super()._has_work() or bool(asyncio.all_tasks(self._loop))
 
     def _crash(self, error: BaseException) -> None:
         """Ends the start or the serving with an exception."""
@@ -92,6 +121,9 @@ class AsyncActorLoop(ActorLoop):
             is_ready = process.poll(seconds, fd)
             if self._starting is not None and process.shutting_down:
                 self._crash(ShutdownRequested())
+            if self._hook is not None and not process.is_state_wanted:
+                self._hook.cancel()  # the deploy has given up, and the actor has to serve again
+                self._hook = None
             return is_ready
         due, began = process.next_work(self._prepare_wait()), time.monotonic()
         is_ready = process.poll(min(seconds, due - began), fd)

@@ -22,13 +22,14 @@ from otp.core.protocol.frames import (
     ReleaseMessages,
     StateEnd,
     StatePart,
+    StateWanted,
     WorkerDrained,
     YieldLanes,
 )
 from otp.core.system.linux import is_confined, return_free_memory
 from otp.node.links import AddressTable
 from otp.node.name_service import NameService
-from otp.supervisor.replacement import Replacement
+from otp.supervisor.replacement import Replacement, may_read_state
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 
 
@@ -111,6 +112,10 @@ class Replacements:
             old.control.accept_fds()
             self._spawner.send(old, YieldLanes())
 
+    def ask_for_state(self, replacement: Replacement) -> None:
+        replacement.is_state_asked = True
+        self._spawner.send(replacement.old, StateWanted(is_wanted=True))
+
     @critical
     def release(self, replacement: Replacement) -> None:
         if (waiting := self._unreleased.pop(replacement, None)) is None:
@@ -119,6 +124,8 @@ class Replacements:
         new = replacement.new
         replacement.goal = 0
         is_leaving = replacement.has_exited or old.is_stop_due
+        if replacement.is_state_asked and old.state is ProcessState.STARTED:
+            self._spawner.send(old, StateWanted(is_wanted=False))
         if new is not None and (new.stopping or (new.starting and not is_leaving)):
             new = None
         if old.is_stop_due:  # even without a successor, since the next start needs free names
@@ -167,8 +174,9 @@ class Replacements:
         self._current.remove(replacement)
         replacement.old.is_draining = False
         # A replacement is part of reference cycles, and a node rarely collects those.
-        was_large = len(replacement.parts) > 1
+        was_large = len(replacement.parts) + len(replacement.arriving) > 1
         replacement.parts.clear()
+        replacement.arriving.clear()
         if was_large:
             return_free_memory()
 
@@ -230,7 +238,7 @@ class Replacements:
         action()
 
     def lane_returned(self, process: ChildProcess, lane: LaneOffered) -> None:
-        """Keeps a lane for the successor. Without one, the lane closes."""
+        """Keeps a lane for the successor, or for a process that stays after all. Else it closes."""
         if process.control is None or not process.control.fds:
             raise ProtocolError("a lane without a socket")
         fd = process.control.fds.popleft()
@@ -238,6 +246,8 @@ class Replacements:
 
         def offer() -> None:
             new = replacement and replacement.new
+            if replacement and replacement.is_state_asked and process.state is ProcessState.STARTED:
+                new = process
             if new and new.spec.kind == "server" and not is_confined(new.spec):
                 new.has_lanes = True
                 with contextlib.suppress(OSError):  # too many open files
@@ -257,12 +267,16 @@ class Replacements:
         if replacement is None:
             return
         if isinstance(message, StateEnd):
-            replacement.has_state = not message.problem
+            if not message.problem:
+                replacement.parts = replacement.arriving
+                replacement.has_state = True
+            replacement.arriving = []
             replacement.state_problem = message.problem
-        elif sum(map(len, replacement.parts)) + len(message.data) > STATE_BYTES_MAX:
+            replacement.changed()
+        elif sum(map(len, replacement.arriving)) + len(message.data) > STATE_BYTES_MAX:
             raise ProtocolError(f"a state of more than {STATE_BYTES_MAX} bytes")
         else:
-            replacement.parts.append(message.data)
+            replacement.arriving.append(message.data)
 
     def state_wanted(self, process: ChildProcess) -> None:
         """Answers a starting worker whose class has the hooks. It may ask only once."""
@@ -271,19 +285,12 @@ class Replacements:
         process.has_hooks = True
         replacement = next((one for one in self._current if one.new is process), None)
         if replacement is not None and replacement.has_state:
-            if _other_user(replacement.old) in (None, _other_user(process)):
+            if may_read_state(replacement.old.spec, process.spec):
                 replacement.taken_by = process
                 for part in replacement.parts:
                     self._spawner.send(process, StatePart(part))
-            else:  # unpickling would run the code of one user as another
-                replacement.state_problem = "the new process runs as another user"
         self._spawner.send(process, StateEnd())
 
 
 def _own_names(process: ChildProcess) -> list[str]:
     return [name for name in (process.address, process.spec.name) if name]
-
-
-def _other_user(process: ChildProcess) -> int | None:
-    limits = process.spec.limits
-    return limits.user.uid if limits and limits.user and is_confined(process.spec) else None

@@ -8,7 +8,22 @@ from typing import Protocol
 
 import msgspec
 
+from otp.core.system.linux import is_confined
+from otp.core.tree import WireChild
 from otp.supervisor.spawner import ChildProcess
+
+NO_HOOKS = "the new class does not define both on_hand_over and on_take_over"
+OTHER_USER = "the new process runs as another user"
+
+
+def may_read_state(old: WireChild, new: WireChild) -> bool:
+    """False if unpickling the state would run the code of one user as another."""
+    return _other_user(old) in (None, _other_user(new))
+
+
+def _other_user(spec: WireChild) -> int | None:
+    limits = spec.limits
+    return limits.user.uid if limits and limits.user and is_confined(spec) else None
 
 
 class Replacement(msgspec.Struct, eq=False):
@@ -29,9 +44,14 @@ class Replacement(msgspec.Struct, eq=False):
     stage: int = 0
     parts: list[bytes] = []
     """The pickled state. The node never looks into it."""
+    arriving: list[bytes] = []
+    """The parts of a state that is not complete yet."""
     has_state: bool = False
-    """All parts have arrived."""
+    """`parts` is a whole state."""
     state_problem: str = ""
+    """Why there is no state or, with `has_state`, why it lacks the latest changes."""
+    is_state_asked: bool = False
+    """The old process was asked for its state before its stop, and then waits for that stop."""
     taken_by: ChildProcess | None = None
 
 
@@ -54,6 +74,9 @@ class Switchover(Protocol):
 
     def take_lanes(self, replacement: Replacement) -> None:
         """Makes the old process give up its lanes during the next drain, for the successor."""
+
+    def ask_for_state(self, replacement: Replacement) -> None:
+        """Sets `has_state` or `state_problem`. Unless it is stopped, `release` lets it go on."""
 
     def release(self, replacement: Replacement) -> None:
         """Gives the names and the held messages to the successor, or back to the old process."""

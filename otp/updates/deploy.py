@@ -8,8 +8,8 @@ step 3.
 3. Sort the changes to the tree into those before and after the commit (`deploy_plan.py`).
 4. Save the code as a release (`otp.releases.save`), and import it
    (`otp.supervisor.releases.fork_servers`).
-5. Check the code against durable data (`durable.py`), and check that shards can fail over
-   (`shard_guard.py`).
+5. Check the code against durable data (`durable.py`). Check that shards can fail over
+   (`shard_guard.py`), and that workers can hand over their state (`hand_overs.py`).
 6. Run the release's migrations (`ready: exit`), then start added children.
 7. Replace the release's processes (`replace.py`). Each finishes its calls, while the mailroom holds
    its messages (`otp.node.replacements`).
@@ -77,6 +77,7 @@ from otp.updates.deploy_plan import (
 )
 from otp.updates.deploy_report import DeployReport
 from otp.updates.durable import DurableSteps
+from otp.updates.hand_overs import RESTARTS_WHOLE, require_hand_overs, with_state
 from otp.updates.migrations import (
     MigrationWatch,
     await_run,
@@ -129,6 +130,7 @@ class Deployer:
         table = self._releases.table
         folder = request.folder and os.path.realpath(request.folder)
         self._code.next_step.folder = folder
+        self._replacer.discards_state = request.discard_state
         # The request names another folder, but this node has no release link to move there.
         if folder not in ("", table.current.code.folder) and not self._releases.link:
             raise UpdateAborted(NO_LINK, outcome=UNCHANGED)
@@ -270,6 +272,8 @@ class Deployer:
         )
         self._summary.report(is_unchanged=self._code.is_unchanged)
         yield from self._check_shards(rollout, changes, upgrading)
+        if not self._replacer.discards_state:
+            yield from require_hand_overs(self._update, self._code, rollout, changes)
         idle = without_keys(self._supervisors)  # now, since the deploy itself may stop keys
         if self._update.is_dry_run:
             self._report.note_programs(changes)
@@ -508,6 +512,9 @@ class Deployer:
 
     def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
         """Holds a rebuilt child's messages. Unlike a reload, a deploy must not fail its calls."""
+        if not self._trial.is_undoing:  # an undo only ends what this deploy has started
+            for row in {one.display_path: None for one in with_state(self._update, "/".join(path))}:
+                self._summary.warn(f"{row} lost its state: {RESTARTS_WHOLE}")
         group = self._supervisors.supervisor_at(path)
         # Replicas, keys and shards share an address, so the hold is for their whole group.
         if group is not None and is_one_child(group.spec):

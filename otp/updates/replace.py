@@ -6,7 +6,7 @@ period (`ReplaceChild`). Every attempt goes through `start`, and every undo thro
 `restart` works on any child, even a stopped one or a whole supervisor. `swap` needs a running
 process, and loses none of its messages:
 
-    stop_first:   hold, drain, stop the old process, start the new one, release
+    stop_first:   hold, drain, take the state, stop the old process, start the new one, release
     start_first:  start the new one, hold, drain calls, release, drain streams, stop the old one
 
 This module knows nothing about releases: the caller chooses the code of the next start.
@@ -36,7 +36,7 @@ from otp.core.tree import WireChild
 from otp.spec.diff import Path
 from otp.spec.replicas import is_replica_group
 from otp.supervisor import events as e
-from otp.supervisor.replacement import Replacement
+from otp.supervisor.replacement import NO_HOOKS, OTHER_USER, Replacement, may_read_state
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, what_changed
@@ -66,6 +66,10 @@ TURN_SECONDS_MAX = 600.0
 """How long it then waits until the siblings before the child are ready."""
 PARALLEL_MAX = 8
 """How many keys are replaced at a time. With more, each key's callers would wait longer."""
+STATE_SECONDS_MIN = 5.0
+"""The least time for `on_hand_over` in a deploy, however short `shutdown` is."""
+_EXITED_EARLY = "it exited before on_hand_over had finished"
+_DISCARD = "to deploy without that state, use `--discard-state`"
 _NOR_PREVIOUS = f"its previous version {phrases.DID_NOT_START} either"
 
 
@@ -118,6 +122,8 @@ class ProcessReplacer:
         self.guard = ShardGuard(update)
         self.not_restored: list[Path] = []
         """The children whose previous version did not start either."""
+        self.discards_state = update.kind == "rollback"
+        """Whether the update goes on without a state that cannot be handed over."""
 
     # ------------------------------------------------------------ restarting a child
 
@@ -318,6 +324,9 @@ class ProcessReplacer:
                 self._update.spawner.stop_deferred(old)
             if request.start_first:
                 yield from self._update.ask(process_path(old), e.AwaitStop(request.id))
+            loss = _state_loss(replacement, policy)
+            if loss and replacement.is_state_asked:  # too late to keep it, but that is no success
+                raise UpdateAborted(f"{old.path} {loss}")
             is_taken = replacement.new is not None and replacement.taken_by is replacement.new
             return SwapResult(
                 old,
@@ -349,9 +358,42 @@ class ProcessReplacer:
             yield from self._update.until(lambda: replacement.has_exited, WAIT_SECONDS_MAX)
             if not self._comes_back(old, swap.request):
                 return True
+        elif self._must_keep_state(swap):
+            yield from self._take_state(swap)
         old.last_order = Shutdown(hands_over=swap.policy.hands_over, is_overdue=not in_time)
         yield from self._start_successor(swap)
         return in_time
+
+    def _must_keep_state(self, swap: _Swap) -> bool:
+        """An undo only reports a loss: the broken code must go in any case."""
+        has_state = swap.policy.hands_over and swap.replacement.old.has_hooks
+        return has_state and not (self.discards_state or self._update.trial.is_undoing)
+
+    def _take_state(self, swap: _Swap) -> Steps[None]:
+        """Gets the state while the old process can still go on. Aborts if there is none."""
+        replacement = swap.replacement
+        old = replacement.old
+        path = process_path(old)
+
+        def is_over() -> bool:
+            if replacement.has_state or replacement.state_problem or replacement.has_exited:
+                return True
+            is_cancelled = swap.options.can_cancel and bool(self._update.cancelled_by)
+            return is_cancelled or self._update.is_stopped(path)
+
+        seconds = max(grace_seconds(old.spec), STATE_SECONDS_MIN)
+        self._update.switchover.ask_for_state(replacement)
+        yield from self._update.until(is_over, seconds)
+
+        if swap.options.can_cancel:
+            self._update.check_cancelled()
+        self._update.check_may_start(path)
+        if replacement.has_state:
+            return
+        if not serves(old):
+            raise UpdateAborted(f"{old.path} lost its state: {_EXITED_EARLY}", advice=_DISCARD)
+        late = f"it is busy, and on_hand_over has not finished within {seconds:g} s"
+        raise would_lose_state(old.path, replacement.state_problem or late)
 
     def _start_first(self, swap: _Swap) -> Steps[bool]:
         """Starts the new process, then drains the old. False if the drain was late."""
@@ -415,9 +457,7 @@ class ProcessReplacer:
         options.switch(old)
         try:
             with aborting():
-                failure = yield from self._start_tracked(
-                    replacement, request, can_cancel=options.can_cancel
-                )
+                failure = yield from self._start_with_state(swap)
         except UpdateAborted as error:
             options.revert(old)
             # The old process has handed over its state, and no successor is there to take it.
@@ -427,11 +467,18 @@ class ProcessReplacer:
             if request.key and not self._comes_back(old, request):
                 return  # dynamic children come and go, which is no fault of the new code
             raise
-        if failure is None:
+        problem: str | UpdateAborted
+        if failure is not None:
+            whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
+            problem = f"{old.path} {phrases.DID_NOT_START}{whose}: {start_problem(failure)}"
+        elif replacement.is_state_asked and (cause := _why_not_taken(replacement)):
+            # The check before the deploy has missed it, as a key that has started since.
+            problem = would_lose_state(old.path, cause)
+            if replacement.new is not None and old.key is not None:
+                yield from self._update.ask(path, StopChild(replacement.new.pid))
+        else:
             return
         options.revert(old)
-        whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
-        problem = f"{old.path} {phrases.DID_NOT_START}{whose}: {start_problem(failure)}"
         outcome = ""
         if not options.can_go_back:
             yield from self._start_tracked(replacement, replace(request, if_failed="resume"))
@@ -447,6 +494,29 @@ class ProcessReplacer:
         if options.can_cancel:
             self._update.check_cancelled()
         raise UpdateAborted(problem, outcome=outcome)
+
+    def _start_with_state(self, swap: _Swap) -> Steps[Failure | None]:
+        """Starts the successor. If the update may discard the state, tries without it too."""
+        replacement = swap.replacement
+        start = partial(
+            self._start_tracked, replacement, swap.request, can_cancel=swap.options.can_cancel
+        )
+        failure = yield from start()
+
+        may_discard = self.discards_state and not self._update.trial.is_undoing
+        if failure is None or replacement.taken_by is None or not may_discard:
+            return failure
+        if swap.options.can_cancel and self._update.cancelled_by:
+            return failure
+        replacement.has_state = False
+        try:
+            second_failure = yield from start()
+        finally:
+            replacement.has_state = True  # the old code may need it back
+        if second_failure is None:
+            replacement.has_state = False
+            replacement.state_problem = f"the new code did not take it: {start_problem(failure)}"
+        return second_failure
 
     def _start_tracked(
         self, replacement: Replacement, request: e.ReplaceChild, *, can_cancel: bool = False
@@ -697,16 +767,33 @@ def _warning(replacement: Replacement, policy: ReplacePolicy, *, in_time: bool) 
     if not in_time:
         seconds = grace_seconds(old.spec)
         problems.append(f"was still busy after {seconds:g} s (shutdown), so it was told to stop")
-    # The old process should have handed over its state, but its successor has not taken it.
-    # `new` is None again once a successor has exited, even one that had taken the state.
-    if (
-        policy.hands_over
-        and old.has_hooks
-        and replacement.new is not None
-        and replacement.taken_by is not replacement.new
-    ):
-        why = "it exited before on_hand_over had finished"
-        if replacement.has_state:
-            why = "the new class does not define both on_hand_over and on_take_over"
-        problems.append(f"lost its state: {replacement.state_problem or why}")
+    if loss := _state_loss(replacement, policy):
+        problems.append(loss)
     return f"{old.path} {', and '.join(problems)}" if problems else ""
+
+
+def _state_loss(replacement: Replacement, policy: ReplacePolicy) -> str:
+    """Says what has become of a state that the successor should have, or returns ""."""
+    # `new` is None again once a successor has exited, even one that had taken the state.
+    if not (policy.hands_over and replacement.old.has_hooks) or replacement.new is None:
+        return ""
+    if not replacement.has_state:
+        return f"lost its state: {replacement.state_problem or _EXITED_EARLY}"
+    if cause := _why_not_taken(replacement):
+        return f"lost its state: {cause}"
+    if replacement.state_problem:
+        return f"lost the last changes to its state: {replacement.state_problem}"
+    return ""
+
+
+def _why_not_taken(replacement: Replacement) -> str:
+    """Returns why a running successor has not got the state that was there for it, or ""."""
+    new = replacement.new
+    if new is None or replacement.taken_by is new:
+        return ""
+    return NO_HOOKS if may_read_state(replacement.old.spec, new.spec) else OTHER_USER
+
+
+def would_lose_state(path: str, cause: str, *, outcome: str = "") -> UpdateAborted:
+    """Returns the error of a deploy that ends in order to keep the state of a worker."""
+    return UpdateAborted(f"{path} would lose its state: {cause}", outcome=outcome, advice=_DISCARD)

@@ -1,6 +1,10 @@
 """The worker's side of a replacement: it reports how far it has drained, and passes on its state.
 
 The state travels through the node, which keeps it as bytes until a successor has started.
+
+A deploy asks for the state before the stop, so that the worker can go on if there is none. With
+its state sent, the worker does nothing until the node has decided. A rollback, and a deploy that
+may discard the state, get it during the stop.
 """
 
 from __future__ import annotations
@@ -9,13 +13,22 @@ import contextlib
 import inspect
 import pickle
 import traceback
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from math import inf
 from typing import Any
 
+from otp.core import pickling
 from otp.core.codec import encode
+from otp.core.errors import Stop
+from otp.core.imports.importer import find, hands_over
+from otp.core.messages import SHUTDOWN
 from otp.core.protocol.frames import (
+    CALL,
+    CAST,
     DRAIN,
+    INFO,
+    PROBE,
     STATE_BYTES_MAX,
     AskForState,
     Envelope,
@@ -23,10 +36,13 @@ from otp.core.protocol.frames import (
     StatePart,
 )
 from otp.core.raised import text_of
-from otp.worker.process import Process
+from otp.worker.process import Process, ShutdownRequested
 
 PART_BYTES = 1024 * 1024
 PROBLEM_CHARS_MAX = 500
+
+RunHook = Callable[[Callable[[], Any]], None]
+"""Calls a hook, and awaits its result."""
 
 
 class DrainQuery:
@@ -55,6 +71,7 @@ class HandOver:
     def __init__(self, process: Process) -> None:
         """Waits for the state of the predecessor, if there is one."""
         self._process = process
+        self._sent: int | None = None  # a hash of the state, while the node has it as it is
         process.report(AskForState())
         while not process.has_whole_state:
             process.wait_in_handler(inf)
@@ -69,38 +86,84 @@ class HandOver:
         return owner.on_take_over(state)
 
     def give(self, owner: Any) -> Any:
-        """Calls `on_hand_over` if the node wants the state."""
-        if not self._process.hands_over:
+        """Calls `on_hand_over` during the stop, if the node wants the state and lacks it."""
+        if not self._process.hands_over or self._sent is not None:
             return None
+        return self._call_hook(owner, self._send)
+
+    def offer(self, owner: Any, run: RunHook, has_work: Callable[[], bool]) -> None:
+        """Sends the state, and waits until the node stops the worker or lets it go on.
+
+        `has_work`: a stop would still run code of the owner, such as a background task.
+        Raises ShutdownRequested if the worker should exit at once, so that the state stays true.
+        """
+        process = self._process
+        had_work = has_work()
+        run(partial(self._call_hook, owner, self._send))
+        sent = self._sent
+
+        # A cancelled task may put its work back into the state, so the hook should run again at
+        # the stop. But a hook that empties a queue would then hand over nothing.
+        is_final = True
+        if sent is not None and (had_work or any(map(_runs_code, process.mailbox.queue))):
+            again: list[int] = []
+            run(partial(self._call_hook, owner, lambda data: again.append(hash(data))))
+            is_final = again != [sent]
+
+        while sent is not None and process.is_state_wanted and not process.shutting_down:
+            process.poll(inf, -1)
+        process.is_state_wanted = False
+
+        if sent is not None and process.shutting_down:
+            if is_final:
+                raise ShutdownRequested
+            process.report(StateEnd("it exited before its last on_hand_over had finished"))
+        self._sent = None
+
+    def _call_hook(self, owner: Any, then: Callable[[bytes], None]) -> Any:
         with self._reporting("on_hand_over raised"):
             state = owner.on_hand_over()
             if inspect.isawaitable(state):
-                return self._give_later(state)
-            self._send(state)
+                return self._pickle_later(state, then)
+            self._pickle(state, then)
         return None
 
-    async def _give_later(self, state: Awaitable[Any]) -> None:
+    async def _pickle_later(self, state: Awaitable[Any], then: Callable[[bytes], None]) -> None:
         with self._reporting("on_hand_over raised"):
-            self._send(await state)
+            self._pickle(await state, then)
 
-    def _send(self, state: Any) -> None:
-        report = self._process.report
+    def _pickle(self, state: Any, then: Callable[[bytes], None]) -> None:
         with self._reporting("the result of on_hand_over cannot be pickled:"):
             # Never by value, which would carry old code into the new process.
-            data = pickle.dumps(state, pickle.HIGHEST_PROTOCOL)
-            if len(data) > STATE_BYTES_MAX:
-                report(StateEnd(f"it has {len(data)} bytes, and the limit is {STATE_BYTES_MAX}"))
-                return
-            for start in range(0, len(data), PART_BYTES):
-                report(StatePart(data[start : start + PART_BYTES]))
-            report(StateEnd())
+            then(pickle.dumps(state, pickle.HIGHEST_PROTOCOL))
+
+    def _send(self, data: bytes) -> None:
+        report = self._process.report
+        if len(data) > STATE_BYTES_MAX:
+            report(StateEnd(f"it has {len(data)} bytes, and the limit is {STATE_BYTES_MAX}"))
+            return
+        for start in range(0, len(data), PART_BYTES):
+            report(StatePart(data[start : start + PART_BYTES]))
+        report(StateEnd())
+        self._sent = hash(data)
 
     @contextlib.contextmanager
     def _reporting(self, what: str) -> Iterator[None]:
-        """A bug in the old code must not block its own fix, so it only loses the state."""
+        """Tells the node why there is no state. An error in the hook is no crash of the worker."""
         try:
             yield
         except Exception as error:
             traceback.print_exception(error)
             text = f"{what} {type(error).__name__}: {text_of(error)}"
             self._process.report(StateEnd(text[:PROBLEM_CHARS_MAX]))
+
+
+def _runs_code(envelope: Envelope) -> bool:
+    return envelope.kind in (CALL, CAST, INFO) and envelope.frm != PROBE
+
+
+def stop_without_hooks(payload: bytes) -> None:
+    """Exits with the reason `shutdown` if the class in a worker's payload lacks the hooks."""
+    start = pickling.loads(payload)[0]
+    if not hands_over(find(start) if isinstance(start, str) else start):
+        raise Stop(SHUTDOWN)

@@ -25,6 +25,7 @@ from functools import lru_cache
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from otp.core.imports import django_tests
 from otp.core.imports.after_import import AfterImport
 from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
@@ -49,6 +50,7 @@ def _imported() -> Iterator[tuple[Any, Library]]:
 @contextlib.contextmanager
 def prepare_imports() -> Iterator[None]:
     """Modules that are imported in this context are prepared for forks."""
+    django_tests.install()
     with contextlib.ExitStack() as stack:
         for library in LIBRARIES.values():
             for name, value in library.environ.items():

@@ -66,6 +66,7 @@ class Deployment:
         force: bool = False,
         migrate: bool = False,
         no_migrate: bool = False,
+        discard_state: bool = False,
         dry_run: bool = False,
         skip_data_check: bool = False,
         pause: float | None = None,
@@ -120,6 +121,7 @@ class Deployment:
             force=force,
             migrate=migrate,
             no_migrate=no_migrate,
+            discard_state=discard_state,
         )
 
     def run(

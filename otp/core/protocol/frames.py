@@ -553,6 +553,12 @@ class AskForState(Control, frozen=True):
     """Worker to node, before `__init__`: requests the state of the worker that it replaces."""
 
 
+class StateWanted(Control, frozen=True):
+    """Node to worker: send the state and await the stop or, without `is_wanted`, go on after all."""
+
+    is_wanted: bool
+
+
 class StatePart(Control, frozen=True):
     """Old worker to node, and node to new worker: the next bytes of a pickled state."""
 
@@ -1152,6 +1158,7 @@ ToWorker = (
     | LaneRefused
     | LaneOffered
     | YieldLanes
+    | StateWanted
     | StatePart
     | StateEnd
 )

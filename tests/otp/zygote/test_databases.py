@@ -18,7 +18,11 @@ def test_a_pool_uses_sqlalchemy(python):
     assert python("main.py") == "Ada\n"
 
 
-def test_django_actors_write_to_the_test_database(python, tmp_path):
+@pytest.mark.parametrize("fields", ["", ", fork: false"])
+def test_django_actors_write_to_the_test_database(python, tmp_path, fields):
+    tree = tmp_path / "shop.yaml"
+    tree.write_text(tree.read_text().replace('Teams"}', f'Teams"{fields}}}'))
+
     python("-m", "pytest", *ONLY_OUR_PLUGIN, "-p", "pytest_django.plugin", "--ds", "settings")
     assert not (tmp_path / "shop.db").exists()
 

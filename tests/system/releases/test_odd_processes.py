@@ -39,7 +39,7 @@ def test_frozen_processes_are_replaced_after_their_shutdown_time(project):
     frozen = [*processes(project), *processes(project, "zygote/")]
     for process in frozen:
         process.suspend()
-    info = project.deploy(project.release(3))
+    info = project.deploy(project.release(3), discard_state=True)
     assert info.state == "done", info.problem
     assert sum("lost its state" in warning for warning in info.deploy.warnings) == 2
     assert_gone(process.pid for process in frozen)

@@ -38,9 +38,9 @@ def run(project, *children):
     return project.run(*children, max_restarts=10)
 
 
-def begin(project, more=""):
+def begin(project, more="", **fields):
     write(project, more)
-    return project.begin()
+    return project.begin(**fields)
 
 
 def finish(project, info, state="done"):
@@ -157,7 +157,7 @@ def test_the_node_keeps_no_state_after_handing_it_over(project):
 
 
 @pytest.mark.long
-def test_a_large_state_arrives_and_a_lost_one_is_a_warning(project):
+def test_a_large_state_arrives_and_a_discarded_one_is_a_warning(project):
     log = run(project, child("log")).ref(Log, "log")
     log.grow(3_000_000)
     finish(project, begin(project))
@@ -168,7 +168,7 @@ def test_a_large_state_arrives_and_a_lost_one_is_a_warning(project):
         ("", "on_hand_over raised ZeroDivisionError"),
         ("\ndel Log.on_take_over\n", "does not define both"),
     ]:
-        [warning] = finish(project, begin(project, more)).deploy.warnings
+        [warning] = finish(project, begin(project, more, discard_state=True)).deploy.warnings
         assert why in warning
         assert log.grow(1) == 1
 
