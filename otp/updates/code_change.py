@@ -243,6 +243,8 @@ class CodeChange:
             process.exit_counts = False
             if is_dynamic(above.spec) and not process.has_started:
                 return  # its caller gets the error, and may have passed a bad key or argument
+            if not process.has_started and self.replacer.will_retry(process):
+                return
             if process.has_hooks and process.has_started and self._switches_release:
                 self.summary.warn(f"{process.path} lost its state: it crashed with the new code")
             what = "exited during the trial" if process.has_started else "did not start"

@@ -11,9 +11,11 @@ import socket
 from contextlib import closing
 from functools import partial
 
+from otp.core import phrases
 from otp.core.loop.containment import contained
 from otp.core.messages import Reason
 from otp.core.paths import is_in_any
+from otp.core.protocol.frames import NO_HOOKS_CODE
 from otp.core.tree import WireChild
 from otp.releases.table import Release
 from otp.spec.diff import Remove, Replace
@@ -125,4 +127,4 @@ class _HookCheck:
             self._mailbox.close()
         # After a crash of the check, the real start reports the error, and loses no state.
         with contained(self._then):
-            self._then(reason.kind == "shutdown")
+            self._then(reason.text == f"{phrases.EXIT_CODE} {NO_HOOKS_CODE}")

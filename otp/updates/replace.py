@@ -124,6 +124,7 @@ class ProcessReplacer:
         """The children whose previous version did not start either."""
         self.discards_state = update.kind == "rollback"
         """Whether the update goes on without a state that cannot be handed over."""
+        self._first_tries: list[Replacement] = []
 
     # ------------------------------------------------------------ restarting a child
 
@@ -495,16 +496,25 @@ class ProcessReplacer:
             self._update.check_cancelled()
         raise UpdateAborted(problem, outcome=outcome)
 
+    def will_retry(self, process: ChildProcess) -> bool:
+        """Whether a failed start of this process is followed by one without the old state."""
+        return any(one.taken_by is process for one in self._first_tries)
+
     def _start_with_state(self, swap: _Swap) -> Steps[Failure | None]:
         """Starts the successor. If the update may discard the state, tries without it too."""
         replacement = swap.replacement
         start = partial(
             self._start_tracked, replacement, swap.request, can_cancel=swap.options.can_cancel
         )
-        failure = yield from start()
+        if not self.discards_state or self._update.trial.is_undoing:
+            return (yield from start())
 
-        may_discard = self.discards_state and not self._update.trial.is_undoing
-        if failure is None or replacement.taken_by is None or not may_discard:
+        self._first_tries.append(replacement)
+        try:
+            failure = yield from start()
+        finally:
+            self._first_tries.remove(replacement)
+        if failure is None or replacement.taken_by is None:
             return failure
         if swap.options.can_cancel and self._update.cancelled_by:
             return failure

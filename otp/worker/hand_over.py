@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import os
 import pickle
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
@@ -20,14 +21,13 @@ from typing import Any
 
 from otp.core import pickling
 from otp.core.codec import encode
-from otp.core.errors import Stop
 from otp.core.imports.importer import find, hands_over
-from otp.core.messages import SHUTDOWN
 from otp.core.protocol.frames import (
     CALL,
     CAST,
     DRAIN,
     INFO,
+    NO_HOOKS_CODE,
     PROBE,
     STATE_BYTES_MAX,
     AskForState,
@@ -163,7 +163,7 @@ def _runs_code(envelope: Envelope) -> bool:
 
 
 def stop_without_hooks(payload: bytes) -> None:
-    """Exits with the reason `shutdown` if the class in a worker's payload lacks the hooks."""
+    """Exits with NO_HOOKS_CODE if the class in a worker's payload lacks the hooks."""
     start = pickling.loads(payload)[0]
     if not hands_over(find(start) if isinstance(start, str) else start):
-        raise Stop(SHUTDOWN)
+        os._exit(NO_HOOKS_CODE)

@@ -547,6 +547,8 @@ class WorkerExiting(Control, frozen=True):
 
 STATE_BYTES_MAX = 256 * 1024 * 1024
 """The size of a pickled state that is handed over. The node process keeps it in memory."""
+NO_HOOKS_CODE = 86
+"""The exit code of the process that finds no hand-over hooks in a new class."""
 
 
 class AskForState(Control, frozen=True):
