@@ -284,11 +284,14 @@ class Replacements:
             raise ProtocolError("it has already asked for a state")
         process.has_hooks = True
         replacement = next((one for one in self._current if one.new is process), None)
-        if replacement is not None and replacement.has_state:
-            if may_read_state(replacement.old.spec, process.spec):
-                replacement.taken_by = process
-                for part in replacement.parts:
-                    self._spawner.send(process, StatePart(part))
+        if (
+            replacement is not None
+            and replacement.has_state
+            and may_read_state(replacement.old.spec, process.spec)
+        ):
+            replacement.taken_by = process
+            for part in replacement.parts:
+                self._spawner.send(process, StatePart(part))
         self._spawner.send(process, StateEnd())
 
 

@@ -556,7 +556,7 @@ class AskForState(Control, frozen=True):
 
 
 class StateWanted(Control, frozen=True):
-    """Node to worker: send the state and await the stop or, without `is_wanted`, go on after all."""
+    """Node to worker: send the state and await the stop. Without `is_wanted`: go on after all."""
 
     is_wanted: bool
 
