@@ -48,7 +48,7 @@ class ChannelWire:
 
     def _post(self, to: str, message: Any) -> bool:
         channel = self._channel
-        if not hasattr(channel, "post"):  # a process of 0.9.0 lacks it. Delete in 0.12.0
+        if not hasattr(channel, "post"):  # a process of 0.9.0 lacks it. Delete in 0.13.0
             return self._send(channel.frame_of(CAST, to, 0, message, 0))
         if not self.is_usable:
             return False
@@ -67,7 +67,7 @@ class ChannelWire:
             self._calls.pop(answer.ref).answered(answer)
         elif hasattr(self._channel, "take_notice"):
             self._channel.take_notice(answer)
-        elif answer.kind == SINGLETONS:  # in a process of 0.9.0. Delete in 0.12.0
+        elif answer.kind == SINGLETONS:  # in a process of 0.9.0. Delete in 0.13.0
             self._channel.singletons = decode_addresses(answer.body)
 
     def send_call(self, call: PendingCall) -> None:

@@ -5,7 +5,7 @@ This module is pure. `replace.py` carries out its decisions.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -13,7 +13,9 @@ from msgspec.structs import replace
 from otp.core.tree import UpdateConfig, WireChild, WireSupervisor
 from otp.spec.diff import is_awaited, is_job
 from otp.supervisor import events as e
-from otp.supervisor.running import RunningSupervisor
+
+if TYPE_CHECKING:  # commands use this module, also on systems that cannot run a node
+    from otp.supervisor.running import RunningSupervisor
 
 Mode = Literal["restart", "trial", "swap", "deploy"]
 """How much care a replacement takes.

@@ -22,6 +22,7 @@ from otp.core.codec import decode_envelope, encode
 from otp.core.loop.reactor import Reactor
 from otp.core.messages import Reason
 from otp.core.network.transport import FrameSocket
+from otp.core.protocol import receipts
 from otp.core.protocol.frames import INFO, MSGPACK, REPLY, Envelope
 from otp.core.reports import Report
 from otp.core.requests import CountChildren, WhichChildren
@@ -302,6 +303,9 @@ class Processes:
             self._answer(running, envelope)
 
     def _answer(self, running: ChildProcess, envelope: Envelope) -> None:
+        if receipts.is_request(envelope):  # a stopping server asks for its last casts
+            self._reply(running, envelope)
+            return
         ask = _decode_ask(envelope.codec, envelope.body)
         if ask.what == "gate":
             self.block(running.path, lambda: self._reply(running, envelope))

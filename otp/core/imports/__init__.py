@@ -5,6 +5,7 @@ importer         imports what a tree names as "module:Class"; start here
 python_path      lets a new interpreter find otp and its libraries
 outside_modules  modules that the program has imported from outside `sys.path`
 after_import     adjusts a library once it is imported
+django_tests     gives workers the databases of a Django test
 import_limit     how long the imports of a tree may take
 """
 

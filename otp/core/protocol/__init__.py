@@ -5,6 +5,7 @@ MODULES.
 frames               the envelope of each message, and the orders between node, zygote and mailroom;
                      start here
 direct_calls         calls that bypass the mailroom
+receipts             tells the sender of casts how far their receiver has come
 short_path           the limit below which a call takes fewer steps
 release              describes a version of the user's code
 alert_tasks          what a node asks of its alert process

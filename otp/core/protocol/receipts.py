@@ -16,8 +16,10 @@ The parts are `otp.worker.windows` (decisions), `otp.worker.pacing` (waiting), a
 
 from __future__ import annotations
 
-from otp.core.codec import encode
-from otp.core.large import LargeBody
+from typing import Any
+
+from msgspec.msgpack import encode
+
 from otp.core.protocol.frames import CALL, INFO, REPEATED, SYSTEM, Envelope
 
 WINDOW = 1024 * 1024
@@ -35,11 +37,12 @@ RECEIPT = encode(None)
 """The body of the answer."""
 
 
-def weight_of(body: bytes) -> int:
-    """Returns what a cast counts against its window."""
+def weight_of(body: Any) -> int:
+    """Returns what a cast counts against its window. `body` is `bytes` or a `LargeBody`."""
     size = len(body)
     weight = size if size <= FULL_BYTES else FULL_BYTES + (size - FULL_BYTES) // DISCOUNT
-    if type(body) is LargeBody:  # many casts may bring the same shared value, so each counts little
+    # Many casts may bring the same shared value, so each counts little.
+    if type(body) is not bytes and hasattr(body, "file"):
         weight += min(sum(file.size for file in body.file.shared), WINDOW) // DISCOUNT
     return weight + CAST_WEIGHT
 

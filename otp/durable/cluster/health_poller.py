@@ -26,9 +26,8 @@ from otp.durable.cluster.health import (
     shard_health,
 )
 from otp.durable.cluster.round_trips import RoundTrips
-from otp.durable.missing.messages import DataStatus
 from otp.durable.rows import KnownRecords
-from otp.telemetry.durable_health import CATCHING_UP, NO_COPY, READY_METRIC, Health
+from otp.telemetry.durable_health import CATCHING_UP, NO_COPY, READY_METRIC, DataState, Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
@@ -62,7 +61,8 @@ class HealthPoller:
         self._server, self._config = server, config
         own = (server.node,)
         self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
-        self.data = DataStatus()
+        self.data: DataState = "present"
+        self.hold = ""
         self._group = server.path.rpartition("/")[0]
         self._last = [CopyStats()] * config.shards
         self.unreachable: set[str] = set()
@@ -152,8 +152,8 @@ class HealthPoller:
             needed,
             shards,
             note,
-            data=self.data.state,
-            hold=self.data.hold,
+            data=self.data,
+            hold=self.hold,
             note_since=(self._health.note_since or now) if note else 0.0,
             away_members=self.known.away_members,
             overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,

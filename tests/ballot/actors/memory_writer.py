@@ -19,7 +19,7 @@ from ballot.election.messages import (
     OpenElection,
     Recorded,
 )
-from ballot.requests import CommandBatch, GetOutcome, GetVoter
+from ballot.requests import CommandBatch, GetOutcome, GetVoter, Projected
 from otp.replication import events as r
 from otp.replication import messages
 from otp.replication.events import Propose
@@ -51,6 +51,8 @@ class Caller:
         self.answers: list[Any] = []
 
     def reply(self, value: Any) -> None:
+        if isinstance(value, Projected):  # its value is encoded, and the caller gets it decoded
+            value = msgspec.msgpack.decode(msgspec.msgpack.encode(value), type=Projected)
         self.answers += value if isinstance(value, list) else [value]
 
     @property

@@ -87,11 +87,11 @@ def test_another_officer_confirms_a_request_by_its_id() -> None:
     assert (after.status, after.requests) == ("open", ())
     changes = ask(writer, GetProjection(KEY, HISTORY)).value
     assert [(c["kind"], c.get("by"), c.get("reason")) for c in changes] == [
-        ("election_created", ("Ann",), None),
-        ("voters_added", ("Ann",), None),
-        ("action_requested", ("Ann",), "early"),
-        ("action_requested", ("Ben",), None),
-        ("election_opened", ("Ann", "Ben"), "early"),
+        ("election_created", ["Ann"], None),
+        ("voters_added", ["Ann"], None),
+        ("action_requested", ["Ann"], "early"),
+        ("action_requested", ["Ben"], None),
+        ("election_opened", ["Ann", "Ben"], "early"),
     ]
     assert [change["number"] for change in changes] == [1, 2, 3, 4, 5]
     assert len({change["id"] for change in changes}) == 5
@@ -99,7 +99,7 @@ def test_another_officer_confirms_a_request_by_its_id() -> None:
 
 @pytest.mark.parametrize("kind", [ConfirmAction, DeclineAction])
 def test_a_request_still_waits_after_a_recovery(kind: type) -> None:
-    before = sealed("Ann", "Ben")
+    before = sealed["Ann", "Ben"]
     act(before, "Ann", OpenElection, reason="early")
     writer = MemoryWriter(tuple(before.entries))
     writer.extend(writer.commands.barrier(EpochStarted(2, "MI-A-1", AT, recovered=True)))
@@ -111,7 +111,7 @@ def test_a_request_still_waits_after_a_recovery(kind: type) -> None:
     *_, recovered, last = ask(writer, GetProjection(KEY, HISTORY)).value
     assert recovered["kind"] == "recovered"
     if confirmed:
-        assert (last["kind"], last["by"]) == ("election_opened", ("Ann", "Ben"))
+        assert (last["kind"], last["by"]) == ("election_opened", ["Ann", "Ben"])
     else:
         assert (last["kind"], last["asks_for"]) == ("action_declined", "election_opened")
 
@@ -196,7 +196,7 @@ def test_the_token_of_the_cluster_only_replaces_officers() -> None:
     assert ask(writer, GetOffice(KEY, "Ann's token")).reason == "not_authorized"
     assert ask(writer, GetOffice(KEY, "a new token")).officers == officers
     last = ask(writer, GetProjection(KEY, HISTORY)).value[-1]
-    assert (last["kind"], last["by"]) == ("officers_changed", ("cluster",))
+    assert (last["kind"], last["by"]) == ("officers_changed", ["cluster"])
 
 
 def test_strangers_learn_and_change_nothing() -> None:

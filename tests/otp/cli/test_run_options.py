@@ -53,7 +53,7 @@ def test_a_supervisor_that_is_left_out_keeps_its_children_for_otp_start() -> Non
 
 def test_only_supervisors_of_watched_programs_wait() -> None:
     tree = RunOptions(watch=True).applied_to(TREE)
-    assert (tree.give_up, tree.children[-1].give_up) == ("exit", GIVE_UP)
+    assert (tree.give_up, tree.children[-1].give_up) == (None, GIVE_UP)
     assert watched(tree) == {"shop/pool/w1": ("/b",)}
 
 

@@ -5,7 +5,6 @@ import time
 from typing import Any
 
 import otp
-from otp.worker import mailbox
 
 ROW = "x" * 12_000
 ROWS = 2500
@@ -29,9 +28,6 @@ class Writer(otp.Actor):
 
 class AsyncWriter(otp.Actor):
     concurrency = 1
-
-    async def shrink_mailbox(self):
-        mailbox.MAILBOX_BYTES_MAX = len(ROW)
 
     async def work(self, seconds):
         await asyncio.sleep(seconds)  # noqa: TID251 - slow work, not a wait for an event

@@ -13,7 +13,6 @@ from otp.core.handler_warnings import ANNOTATE
 from otp.core.reports import MessagesDropped
 from tests.otp.client.receivers import (
     ROW,
-    ROWS,
     AsyncWriter,
     CatchAll,
     Delegating,
@@ -34,12 +33,14 @@ def tree(cls=Writer, **options):
     return otp.Supervisor("etl", [otp.ChildSpec("writer", cls, **options)])
 
 
-def flood(node):
-    """Overfills the queue of the writer, which reads nothing."""
-    node.kill("writer", signal=signal.SIGSTOP)
-    for _ in range(ROWS):
+def lose_casts(node):
+    """Kills the writer before it has read its casts."""
+    freeze(node, "writer")
+    for _ in range(3):
         node.ref(Writer, "writer").put.cast(ROW)
     node.client.whereis("writer", timeout=SECONDS_MAX)  # the mailroom has routed them all
+    with node.expect(otp.ChildStarted, "etl/writer", timeout=SECONDS_MAX):
+        node.kill("writer")
 
 
 def only_line(capfd):
@@ -48,19 +49,17 @@ def only_line(capfd):
     return errors
 
 
-def test_a_full_queue_is_named_once(home, capfd):
-    with otp.start(tree(shutdown="brutal_kill")) as node:
-        flood(node)
-        with node.expect(otp.ChildStarted, "etl/writer", timeout=SECONDS_MAX):
-            node.kill("writer")
-        flood(node)
-    assert "etl/writer were dropped: it is overloaded" in only_line(capfd)
+def test_a_receiver_is_named_once(home, capfd):
+    with otp.start(tree()) as node:
+        lose_casts(node)
+        lose_casts(node)
+    assert "etl/writer were dropped: it exited" in only_line(capfd)
 
 
 @long
 def test_an_explicit_none_is_silent(home, capfd):
     with otp.start(tree(shutdown="brutal_kill"), log="none") as node:
-        flood(node)
+        lose_casts(node)
     assert capfd.readouterr().err == ""
 
 
@@ -68,9 +67,9 @@ def test_an_explicit_none_is_silent(home, capfd):
 @pytest.mark.parametrize("log", ["text", "logging"])
 def test_the_last_drops_are_reported(home, capfd, caplog, log):
     with otp.start(tree(shutdown="brutal_kill"), log=log) as node:
-        flood(node)
+        lose_casts(node)
     lines = (capfd.readouterr().err + caplog.text).splitlines()
-    assert any("etl/writer" in line and "queue full" in line for line in lines)
+    assert any("etl/writer" in line and "dropped" in line for line in lines)
 
 
 @long
@@ -89,11 +88,9 @@ def test_asyncio_and_an_address_without_a_process(home, capfd, options):
 
 @long
 def test_casts_between_actors_whose_output_is_captured(home, capfd):
-    children = [otp.ChildSpec(id, Writer, shutdown="brutal_kill") for id in ("writer", "reader")]
-    with otp.start(otp.Supervisor("etl", children), logs=otp.LogOptions(output="none")) as node:
-        node.kill("writer", signal=signal.SIGSTOP)
-        node.ref(Writer, "reader", timeout=SECONDS_MAX).flood("writer")
-    assert "etl/writer" in only_line(capfd)
+    with otp.start(tree(), logs=otp.LogOptions(output="none")) as node:
+        node.ref(Writer, "writer", timeout=SECONDS_MAX).flood("wirter")
+    assert "wirter" in only_line(capfd)
 
 
 @long
@@ -104,20 +101,6 @@ def test_too_many_keys(home, capfd, options):
             node.ref(Writer, "writer", key=key).put.cast("")
         node.ref(Writer, "writer", key="a", timeout=SECONDS_MAX).put("")
     assert "too many running keys" in (capfd.readouterr().err if options else only_line(capfd))
-
-
-@long
-def test_a_full_mailbox(home, capfd):
-    with otp.start(tree(AsyncWriter, shutdown="brutal_kill")) as node:
-        writer = node.ref(AsyncWriter, "writer", timeout=SECONDS_MAX)
-        writer.shrink_mailbox()
-        for _ in range(50):
-            writer.hang.cast(ROW)
-        with pytest.raises(otp.Overloaded):
-            writer.hang(ROW)
-        with pytest.raises(otp.Overloaded):  # by now, it has told the node
-            writer.hang(ROW)
-    assert "in its mailbox" in only_line(capfd)
 
 
 @long
@@ -140,16 +123,6 @@ def test_a_cast_that_the_receiver_has_never_read(home, capfd):
         node.ref(Writer, "writer").put.cast("")
         node.client.whereis("writer", timeout=SECONDS_MAX)
     assert "etl/writer were dropped: it exited" in only_line(capfd)
-
-
-@long
-def test_calls_at_intervals_lose_nothing(home, capfd):
-    with otp.start(tree()) as node:
-        writer = node.ref(Writer, "writer", timeout=SECONDS_MAX)
-        for number in range(ROWS):
-            (writer.put.cast if number % 100 else writer.put)(ROW)
-        assert writer.put(ROW) == ROWS + 1
-    assert capfd.readouterr().err == ""
 
 
 @long

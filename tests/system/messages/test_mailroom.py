@@ -319,13 +319,14 @@ def test_a_worker_that_sends_invalid_frames_to_its_node_is_killed(on_shared_node
 def test_a_worker_that_does_not_read_is_overloaded(node: otp.Node) -> None:
     before = row(node, "root/victim").pid
     note = w.Note("x" * 16_000)
-    with node.expect(otp.core.reports.MessagesDropped, "root/victim") as dropped:
-        freeze(node, "victim")
+    freeze(node, "victim")
+    with pytest.raises(otp.Overloaded, match="cast Note to victim: queue full"):
         for _ in range(1200):
-            node.cast("victim", note)
-        with pytest.raises(otp.Overloaded, match="call Echo to victim: queue full"):
-            node.call("victim", w.Echo(bytes(2_000_000)))
-    assert dropped.report.count > 0
+            node.cast("victim", note, timeout=0)
+    with pytest.raises(otp.Overloaded, match="call Echo to victim: queue full"):
+        for _ in range(1200):
+            with contextlib.suppress(otp.CallTimeout):
+                node.call("victim", w.Echo(bytes(16_000)), timeout=0.001)
     assert node.call("counter", w.Add(0)) >= 10
     node.kill("victim", signal=signal.SIGCONT)
     assert eventually(lambda: node.call("victim", w.Add(1)), ignoring=(otp.Overloaded,)) == 1

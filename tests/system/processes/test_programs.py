@@ -367,6 +367,7 @@ def test_children_have_the_environment_of_the_user(
     eventually(file.exists)
     found = dict(entry.split("=", 1) for entry in file.read_text().split("\0") if entry)
     environ["OTP_NODE_DIR"] = node.run_dir
+    environ["OTP_ACCEPT_OVERLAY"] = "1"  # also set by `otp_start`
     environ["OTP_TEST_STATE"] = found["OTP_TEST_STATE"]  # `otp_start` chooses this folder
     assert found.pop("OTP_NODE") == "local"  # so that `otp` commands in it find their node
     for name in ("_", "OLDPWD", "PWD", "SHLVL"):  # the shell's own

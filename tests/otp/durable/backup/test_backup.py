@@ -23,7 +23,7 @@ from otp.durable.backup import importing
 from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.lines import PACKED, lines_of, rows_in
 from otp.durable.folder import FORMAT, Layout, log_key
-from otp.durable.missing.messages import AcceptData
+from otp.durable.missing.messages import AcceptData, DataStatus, GetDataStatus
 from otp.durable.requests import BeginImport, ImportRows
 from otp.durable.rows import Answer, Later, Mark, Remembered, ShardNotes, State, encode, shard_of
 from otp.replication.events import Save
@@ -274,6 +274,8 @@ class Child:
         self.before(request)
         if isinstance(request, AcceptData):
             return ""
+        if isinstance(request, GetDataStatus):
+            return DataStatus()
         self.asked.append(request)
         if isinstance(request, CountShards):
             return len(self.shards)

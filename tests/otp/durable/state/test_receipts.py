@@ -12,7 +12,7 @@ import otp
 from otp.client.keys import CountShards
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import lines_of, rows_in
-from otp.durable.missing.messages import AcceptData
+from otp.durable.missing.messages import AcceptData, DataStatus, GetDataStatus
 from otp.durable.requests import EraseKeys, ReadSnapshot, TakeSnapshot
 from otp.durable.rows import Answer, Call, Later, Remembered, encode, shard_of
 from otp.durable.state import failed_calls, receipts
@@ -89,6 +89,8 @@ class Receiver:
                 return len(self.shards)
             if isinstance(request, AcceptData):
                 return ""
+            if isinstance(request, GetDataStatus):
+                return DataStatus()
             return self.shards[request.shard].operate(request)
 
         import_file(io.BytesIO(backup), "tills", ask)
