@@ -152,6 +152,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "OTP_FAULTS": "lets `otp.testing` inject faults",
     "OTP_MISTAKES_FILE": "lets a contained exception fail the tests",
     "OTP_TEST_LONG_PATH": "turns off the short path of calls, so that tests run both ways",
+    "OTP_DJANGO_DATABASES": "gives workers the databases of a Django test",
     "OTP_ACCEPT_OVERLAY": "carries `protect: false`, or the consent of a fixture, to a child",
     "TMPDIR TEMP TMP": "name the temporary folder, where durable data may be on an overlay",
     "OTP_TEST_FOLDER": "lets the nodes of `otp_start` use a `tmp_path` in RAM",

@@ -146,6 +146,13 @@ OTP: Final[Mapping[str, str]] = {
         a batch of a stream with `prefetch`
             | {otp.actor.prefetch:BATCH_BYTES_MAX bytes}, plus one item
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
+        the window: casts of one process that wait at one address
+            | {otp.core.protocol.receipts:WINDOW bytes}. A cast counts with
+            {otp.core.protocol.receipts:CAST_WEIGHT} bytes, its first
+            {otp.core.protocol.receipts:FULL_BYTES bytes} and
+            1/{otp.core.protocol.receipts:DISCOUNT} of the rest
+        the casts of all senders that wait at one receiver, before further ones are dropped
+            | {otp.core.protocol.receipts:PACED_BYTES_MAX bytes}
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of long messages
         calls waiting for a reply from one server | {otp.mailroom.endpoint:CALLS_MAX}

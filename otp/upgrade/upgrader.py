@@ -41,6 +41,7 @@ from otp.spec.replicas import expanded, with_number
 from otp.supervisor.calls import Respond
 from otp.supervisor.running import Child, RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
+from otp.supervisor.strategy import RETRYING
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.upgrade import refusals
 from otp.upgrade.handover import RETRY, RUNNING, STOPPED, Handover, KeptProgram, Version, execute
@@ -505,7 +506,7 @@ class Upgrader:
             self._node.stop()
 
     def _retry(self, address: str) -> None:
-        """Starts a child that is down. Below a supervisor with `give_up`, until that succeeds.
+        """Starts a child that is down. Below a supervisor that keeps trying, until that succeeds.
 
         A supervisor repeats a requested start only if it has `give_up` itself, and a pool has none.
         """
@@ -514,10 +515,10 @@ class Upgrader:
         def later(_: Any = None) -> None:
             child = self._supervisors.child(address)
             above = child.parent
-            while above is not None and not above.spec.give_up:
+            while above is not None and not (above.spec.give_up or above.spec.retries):
                 above = above.parent
             if above is not None and _has_failed(child):
-                self._reactor.after(above.spec.give_up, again)
+                self._reactor.after(above.spec.give_up or RETRYING.max, again)
 
         def again() -> None:
             if self._states is not states:

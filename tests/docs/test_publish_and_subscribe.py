@@ -10,6 +10,7 @@ import pytest
 import otp
 from otp.testing import eventually
 from tests.docs.recipes import SECONDS_MAX, recipe
+from tests.system.help import freeze
 from tests.system.messages.test_two_nodes import Cluster
 
 LINES = [f"line {number}" for number in range(20)]
@@ -21,6 +22,21 @@ def hub_class(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
     yield importlib.import_module("hub").Hub
     del sys.modules["hub"]
+
+
+@pytest.mark.long
+def test_a_stuck_hub_and_a_stuck_subscriber_delay_nobody(hub_class, otp_start):
+    hubs = [otp.ChildSpec(id, "hub:Hub", shutdown="brutal_kill") for id in ("stuck", "hub")]
+    node = otp_start(otp.Supervisor("root", hubs))
+    freeze(node, "stuck")
+    hub = node.ref(hub_class, "hub", timeout=SECONDS_MAX)
+    stuck, reader = hub.subscribe("news"), hub.subscribe("news")
+    assert next(stuck) == next(reader) == "subscribed"
+
+    for number in range(1500):  # more than a window, and than a subscriber's queue
+        line = f"{number:>10000}"
+        hub.publish("news", line)
+        assert next(reader) == line
 
 
 @pytest.mark.long

@@ -99,7 +99,7 @@ def test_another_officer_confirms_a_request_by_its_id() -> None:
 
 @pytest.mark.parametrize("kind", [ConfirmAction, DeclineAction])
 def test_a_request_still_waits_after_a_recovery(kind: type) -> None:
-    before = sealed["Ann", "Ben"]
+    before = sealed("Ann", "Ben")
     act(before, "Ann", OpenElection, reason="early")
     writer = MemoryWriter(tuple(before.entries))
     writer.extend(writer.commands.barrier(EpochStarted(2, "MI-A-1", AT, recovered=True)))

@@ -173,7 +173,7 @@ def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("root", ["give_up: wait 0.2s", ""], ids=["by itself", "by an upgrade"])
+@pytest.mark.parametrize("root", ["", "give_up: wait 0.2s", "max_restarts: 1"])
 def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root):
     shop.write("app.py", APP.replace("is_new and ", ""))
     before = shop.run(DB, "{id: pool, start: 'app:Worker', pool: {size: 2}}", root=root)
@@ -185,7 +185,7 @@ def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root)
 
     eventually(lambda: shop.rows()["shop/pool/1"]["status"] == "failed", within=COMMAND_SECONDS_MAX)
     (shop.folder / "fault").unlink()
-    if not root:
+    if "max_restarts" in root:  # nothing retries them
         shop.must("upgrade")
 
     eventually(lambda: shop.otp("status").returncode == 0, within=COMMAND_SECONDS_MAX)
