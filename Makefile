@@ -24,7 +24,7 @@ PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
 # With ALL=1, `make test-compat` opens every archive, and not just one of each format.
 ALL :=
 # The Python of `make test-python`.
-VERSION := 3.14
+VERSION := 3.15
 LINT_LOG := .venv/lint.log
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
@@ -90,12 +90,12 @@ help:
 	@echo 'Options, as in: make test JOBS=8'
 	@echo '  JOBS=8              how many tests run at a time'
 	@echo '  ARGS="..."          extra arguments for the demo, pytest or the benchmarks'
-	@echo '  PYTHON=python3.12   the Python for a new .venv (3.11 or later)'
+	@echo '  PYTHON=python3.15   the Python for a new .venv (3.15 or later)'
 
 # Making the environment uses one core, so another compiles our modules meanwhile.
 $(VENV):
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-		|| { echo 'Python >= 3.11 is needed: make PYTHON=python3.12 ...' >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' \
+		|| { echo 'Python >= 3.15 is needed: make PYTHON=python3.15 ...' >&2; exit 1; }
 	$(PYTHON) -m compileall -qq otp ballot & $(PYTHON) -m venv .venv; code=$$?; wait; exit $$code
 	@touch $@
 
@@ -262,10 +262,10 @@ soak: $(READY)
 	[ -z "$$failed" ] || exit 1; \
 	[ -z "$(STRICT)" ] || [ -z "$$skipped" ] || exit 77
 
-# One file for all supported Pythons: --universal adds markers where versions differ.
+# One file for all systems: --universal adds markers where versions differ.
 upgrade: $(READY)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade uv
-	$(BIN)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --all-extras \
+	$(BIN)/uv pip compile --quiet --upgrade --universal --python-version 3.15 --all-extras \
 		--no-emit-index-url --annotation-style line \
 		--custom-compile-command 'make upgrade' -o requirements.lock pyproject.toml
 	$(MAKE) test

@@ -9,7 +9,7 @@ serves voters and officers, with `office` for preparing votes and `report` for p
 import sys
 
 # With PYTHON_LAZY_IMPORTS=all, msgspec would take our lazy `ClassVar` for the type of a field.
-if sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all":
+if sys.get_lazy_imports() == "all":
     _other = sys.get_lazy_imports_filter() or (lambda *_: True)
     sys.set_lazy_imports_filter(
         lambda name, *rest: str(name).partition(".")[0] != __name__ and _other(name, *rest)

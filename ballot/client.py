@@ -335,7 +335,7 @@ class Elections:
         client = self._client(through)
         try:
             return await client.call(to, request, timeout=ATTEMPT_SECONDS)
-        except (otp.NoProcess, otp.ServerDown):  # the second: it has ended at this moment
+        except otp.NoProcess, otp.ServerDown:  # the second: it has ended at this moment
             if not (wake and await self._sleeps_on(key, node, through, ATTEMPT_SECONDS)):
                 raise
         pause, deadline = PAUSE_SECONDS_FIRST, time.monotonic() + WAKE_SECONDS_MAX

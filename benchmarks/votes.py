@@ -16,7 +16,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from http.client import HTTPConnection
 from time import perf_counter
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -47,7 +47,6 @@ BALLOTS: Final = 1_000
 """Of one election, before it is the other one's turn."""
 VOTERS_IN_COMMAND: Final = 20_000
 
-T = TypeVar("T")
 Roll = Literal["listed", "codes"]
 ROLLS: Final[tuple[Roll, ...]] = ("listed", "codes")
 
@@ -85,7 +84,7 @@ async def open_election(elections: Elections, roll: Roll, count: int) -> tuple[s
     return key, credentials
 
 
-def _parts(items: Sequence[T], size: int) -> list[tuple[T, ...]]:
+def _parts[T](items: Sequence[T], size: int) -> list[tuple[T, ...]]:
     return [tuple(items[start : start + size]) for start in range(0, len(items), size)]
 
 

@@ -3,7 +3,7 @@
 #     docker build -f examples/Dockerfile -t stack .
 #     docker run --rm --network host --stop-timeout 60 stack
 #     curl -d 'hello' localhost:8010
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY . /src
 RUN pip install --no-cache-dir /src
 WORKDIR /app

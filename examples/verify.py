@@ -4,7 +4,7 @@
 
 Exit status: 0 verified, 1 a check failed, 2 unreadable, 3 something could not be checked.
 
-Needs Python 3.11 and `cryptography`. Its checks of one export and its counts were written from
+Needs Python 3.15 and `cryptography`. Its checks of one export and its counts were written from
 export-format.md and counting-methods.md in docs/elections alone. Its report and its check of a
 whole vote were added with knowledge of Ballot's code. Change it only from those pages: code copied
 from Ballot would share Ballot's mistakes.
@@ -153,7 +153,7 @@ def tagged(number: int, tags_by_width: dict[int, int]) -> bytes:
 def check_signature(key: bytes, signature: bytes, message: bytes, subject: str) -> None:
     try:
         Ed25519PublicKey.from_public_bytes(key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise FailedError(f"the signature of {subject} is not valid") from None
 
 

@@ -48,7 +48,7 @@ import time
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias
 
 import psutil
 
@@ -225,8 +225,6 @@ class Wire:
                     self._selector.unregister(side.sock)
                 side.sock.close()
 
-
-T = TypeVar("T")
 
 EVENTUALLY_SECONDS = 10.0
 """Default timeout of `eventually`; long, because a busy machine is not an error."""
@@ -521,7 +519,7 @@ def bench(
     ).run()
 
 
-def eventually(
+def eventually[T](
     condition: Callable[[], T | None],
     *,
     within: float = EVENTUALLY_SECONDS,

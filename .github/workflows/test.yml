@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11" # the oldest that we support
+          python-version-file: .python-version
       - run: make demo
       - run: make test
 
@@ -30,7 +30,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-15, macos-15-intel, windows-2025]
-        python: ["3.11", "3.14"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -39,7 +38,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: python -m pip install --only-binary ":all:" -c requirements.lock ".[web]" pydantic pytest
       - name: The pools, and the commands that need no node
         run: >-

@@ -21,7 +21,7 @@ import traceback
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
 from msgspec import UNSET
@@ -85,10 +85,8 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(m.LogEvent).decode
 _decode_command = msgspec.msgpack.Decoder(m.Command).decode
 
-Item = TypeVar("Item")
 
-
-class ReplyQueue(Generic[Item]):
+class ReplyQueue[Item]:
     """Replies that wait until the log that they depend on is committed.
 
     Its length is the number of answers in them.

@@ -152,7 +152,7 @@ class NodeJournal:
     def _names(self) -> list[str]:
         try:
             names = os.listdir(self._copies)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return []
         except OSError as error:
             problem = f"cannot list the copies in {self._copies}: {error.strerror}"
@@ -238,7 +238,7 @@ class NodeJournal:
 def _stamp(path: str) -> Stamp | None:
     try:
         status = os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):  # it was deleted meanwhile
+    except FileNotFoundError, NotADirectoryError:  # it was deleted meanwhile
         return None
     except OSError:  # it counts as changed, so the attempt to read it reports the cause
         return 0, time.time_ns()

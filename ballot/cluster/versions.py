@@ -135,7 +135,7 @@ async def ask_site(url: CallAddress) -> tuple[int, SiteInfo | None]:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
             status, body, _ = await fetch(url, "/api/community")
         return status, msgspec.json.decode(body, type=SiteInfo) if status == 200 else None
-    except (OSError, TimeoutError, ValueError, msgspec.DecodeError):
+    except OSError, TimeoutError, ValueError, msgspec.DecodeError:
         return 0, None
 
 

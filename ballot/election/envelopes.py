@@ -80,7 +80,7 @@ def is_signed(public: bytes, signature: bytes, text: bytes) -> bool:
     """Returns whether this key has signed the text."""
     try:
         Ed25519PublicKey.from_public_bytes(public).verify(signature, text)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 
@@ -117,7 +117,7 @@ def open_envelopes(
     for envelope, about in envelopes:
         try:
             contents.append(SUITE.decrypt(envelope, private, info=about))
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             continue
     return sorted(contents)
 

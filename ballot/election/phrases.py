@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import Self, TypeVar
+from typing import Self
 
 PLACEHOLDER = re.compile(r"\{([^{}\n]*)\}")
-_Text = TypeVar("_Text", bound=str)
 
 
-def later(text: _Text) -> _Text:
+def later[Text: str](text: Text) -> Text:
     """Marks a text that `say` gets later, such as one of a table, so that translations have it."""
     return text
 

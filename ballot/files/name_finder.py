@@ -11,11 +11,8 @@ import unicodedata
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
-from typing import Generic, TypeVar
 
 from ballot.files.sheets.cells import key
-
-T = TypeVar("T")
 
 JOINED_CHARS_MIN = 5
 """A typed word of this length can span several words, as "Dasilva" does for "da Silva"."""
@@ -63,7 +60,7 @@ def _loose_keys(name: str) -> set[tuple[str, ...]]:
     }
 
 
-class NameFinder(Generic[T]):
+class NameFinder[T]:
     """Looks up hashable values by name. A value can have several names."""
 
     def __init__(self, names: Iterable[tuple[str, T]]) -> None:
@@ -92,7 +89,7 @@ class NameFinder(Generic[T]):
         return [*dict.fromkeys(found)]
 
 
-def search(typed: str, entries: Iterable[T], texts: Callable[[T], Sequence[str]]) -> list[T]:
+def search[T](typed: str, entries: Iterable[T], texts: Callable[[T], Sequence[str]]) -> list[T]:
     """Returns the entries of which one text contains all typed words, the best matches first.
 
     `texts` returns the name of an entry, followed by anything else that finds it.

@@ -210,7 +210,7 @@ def _problem(answer: HTTPResponse) -> str:
         return f"it redirects to {answer.getheader('location', 'another page')[:200]}"
     try:
         text: Any = json.loads(answer.read(LINE_BYTES_MAX))["error"]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         text = "this is not a Ballot site"
     return f"{text} ({answer.status})"
 

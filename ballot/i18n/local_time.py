@@ -25,7 +25,7 @@ def zone_of(name: str) -> ZoneInfo:
     """Returns the time zone with an IANA name. Raises BadTime."""
     try:
         return ZoneInfo(name)
-    except (ValueError, OSError, KeyError):  # ZoneInfoNotFoundError is a KeyError
+    except ValueError, OSError, KeyError:  # ZoneInfoNotFoundError is a KeyError
         problem = later("unknown time zone {name}; expected one like Europe/Berlin")
         raise BadTime(Phrase(problem, name=repr(name[:80]))) from None
 
@@ -71,7 +71,7 @@ def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
         local = datetime.strptime(text.strip().replace("T", " "), MINUTE).replace(tzinfo=zone)
         at, again = local.timestamp(), local.replace(fold=1).timestamp()
         exists = datetime.fromtimestamp(at, zone) == local
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         problem = later("{text} is not a time; expected one like 2027-01-31 18:00")
         raise BadTime(Phrase(problem, text=repr(text[:80]))) from None
     if not exists:
@@ -121,5 +121,5 @@ def moment(at: int, zone: str) -> tuple[datetime, str]:
     """Returns a time on the clocks of a time zone, and the zone, or nothing if it is unknown."""
     try:
         return datetime.fromtimestamp(at / 1000, ZoneInfo(zone) if zone else UTC), zone
-    except (ZoneInfoNotFoundError, ValueError):
+    except ZoneInfoNotFoundError, ValueError:
         return datetime.fromtimestamp(at / 1000, UTC), ""

@@ -13,7 +13,7 @@ import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -33,8 +33,6 @@ from ballot.report.action_words import in_words
 from ballot.report.names import question_titles
 from ballot.requests import CODES_MAX, OfficeStatus
 from ballot.timeouts import scaled
-
-T = TypeVar("T")
 
 SECONDS_MAX = scaled(8.0)
 """How long an officer waits for the writers."""
@@ -410,7 +408,9 @@ class OfficerActions:
         await self.act(m.DeclineAction, id, seen, waiting=requests, request=asked)
 
 
-async def _ask_all(questions: Collection[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+async def _ask_all[T](
+    questions: Collection[str], ask: Callable[[str], Awaitable[T]]
+) -> dict[str, T]:
     """Returns the answers of the writers of all these questions. Raises OfficeError."""
     missing: list[Missing] = []
 

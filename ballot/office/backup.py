@@ -215,7 +215,7 @@ def unlocked(file: bytes, passphrase: str) -> Saved:
     try:
         cipher = AESGCM(key_of_passphrase(passphrase, salt))
         content = cipher.decrypt(nonce, rest[SALT_BYTES + NONCE_BYTES :], MAGIC)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise OfficeError(say("The passphrase is wrong, or the file is damaged.")) from None
     try:
         saved = msgspec.json.decode(content, type=Saved)
@@ -243,5 +243,5 @@ def server_backup_at(folder: Path) -> int:
     """Returns when the last backup of a single server was made, or 0."""
     try:
         return msgspec.json.decode((folder / SERVER_BACKUP_NOTE).read_bytes(), type=Time)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return 0

@@ -143,7 +143,7 @@ def _locked(path: Path) -> Iterator[int]:
             lock_file(file, path)
             if not os.path.samestat(os.fstat(file), path.stat()):  # the other one has just ended
                 raise BlockingIOError
-        except (BlockingIOError, FileNotFoundError):
+        except BlockingIOError, FileNotFoundError:
             raise ClusterError(f"another backup is writing {path}; wait for it to finish") from None
         out.truncate()
         yield file

@@ -162,7 +162,7 @@ def read_parts(file: BinaryIO, lock: bytes, passphrase: str) -> Iterator[Part]:
             raise BadBackup(file, DAMAGED)
         try:
             part = _decode(cipher.decrypt(_nonce(number), _exactly(file, size), MAGIC))
-        except (InvalidTag, msgspec.DecodeError):
+        except InvalidTag, msgspec.DecodeError:
             raise BadBackup(file, DAMAGED) from None
         if isinstance(part, BackupHead) != (number == 1):
             raise BadBackup(file, DAMAGED)

@@ -177,6 +177,6 @@ def announce(folder: Path) -> bool:
                 old.unlink(missing_ok=True)
         with suppress(FileExistsError):
             link.symlink_to(folder)
-    except (ClusterError, OSError):
+    except ClusterError, OSError:
         return False
     return True

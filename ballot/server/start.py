@@ -64,7 +64,7 @@ def check_no_twin(folder: Path, file: NodeFile) -> None:
 def _is_twin(file: NodeFile, folder: Path) -> bool:
     try:
         other = load_node(folder / SERVER_FILE)
-    except (OSError, ClusterError, otp.SpecError):  # such as the folder of `ballot cluster`
+    except OSError, ClusterError, otp.SpecError:  # such as the folder of `ballot cluster`
         return False
     share_token = file.copies > 1 and other.copies > 1  # as all nodes of a cluster do
     own, theirs = small_files(file), small_files(other)

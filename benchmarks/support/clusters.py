@@ -10,7 +10,7 @@ from functools import cache
 from itertools import count, cycle
 from multiprocessing.connection import Connection
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import psutil
@@ -39,8 +39,6 @@ CLIENTS_S_MAX: Final = 60.0  # for the reports of the clients after a run
 FREE_BYTES_MIN: Final = 1 << 30  # for all elections of a run
 BUSY_ELECTIONS, BUSY_CLIENTS = 8, 4
 """The elections of `busy_elections`, and the clients of each."""
-
-C = TypeVar("C", bound=Command)
 
 
 def new_cluster(**options: Any) -> Cluster:
@@ -167,7 +165,7 @@ def run_clients(jobs: list[ClientJob]) -> list[tuple[float, float]]:
     return times
 
 
-async def carry_out(elections: Elections, kind: type[C], key: str, **fields: Any) -> C:
+async def carry_out[C: Command](elections: Elections, kind: type[C], key: str, **fields: Any) -> C:
     """Sends an officer's command, and returns it. Raises RuntimeError for a refusal."""
     command = kind(command_id=new_id(), key=key, actor="officer", **fields)
     reply = await elections.command(command)

@@ -137,5 +137,5 @@ def _status(endpoint: str) -> tuple[str, str, str]:
             http.request("POST", "/v3/maintenance/status", b"{}")
             status = json.load(http.getresponse())
         return status["header"]["member_id"], status["leader"], status["raftAppliedIndex"]
-    except (OSError, HTTPException, KeyError, ValueError):
+    except OSError, HTTPException, KeyError, ValueError:
         return "", "", ""

@@ -13,7 +13,6 @@ from typing import (
     Annotated,
     Any,
     Concatenate,
-    Generic,
     ParamSpec,
     Protocol,
     TypeAlias,
@@ -45,8 +44,8 @@ AsyncRef: TypeAlias = type[A]
 """
 
 _Coroutine: TypeAlias = Coroutine[Any, Any, R]
-_Items: TypeAlias = Generator[R, None, None]
-_AsyncItems: TypeAlias = AsyncGenerator[R, None]
+_Items: TypeAlias = Generator[R]
+_AsyncItems: TypeAlias = AsyncGenerator[R]
 
 
 class _Unknown:
@@ -73,7 +72,7 @@ class Awaited(Protocol[P, R_co]):
     async def cast(self, /, *args: P.args, **kwargs: P.kwargs) -> None: ...
 
 
-class MarkedMethod(Generic[P, R_co]):
+class MarkedMethod[**P, R_co]:
     """A marked method, with its parameters and its own result.
 
     `__get__` tells the kinds of methods apart. With overloads of the decorator, mypy would check

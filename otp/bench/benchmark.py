@@ -131,7 +131,7 @@ class Benchmark:
                 self._start()
                 while self._remaining and not self._recovery.problem:
                     self._kill_next()
-        except (EOFError, Disconnected):
+        except EOFError, Disconnected:
             self._recovery.fail("the node has exited")
         finally:
             node.stop(max(self._timeout, STOP_SECONDS_MAX), self._may_wait)

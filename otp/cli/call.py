@@ -83,7 +83,7 @@ def _json(text: str) -> Any:
     """The decoded JSON, or the text itself if it is not JSON."""
     try:
         return msgspec.json.decode(text.encode())
-    except (msgspec.DecodeError, RecursionError, UnicodeEncodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeEncodeError:
         return text
 
 
@@ -182,9 +182,7 @@ def _is_stream(reply: Any) -> bool:
     return isinstance(reply, dict) and reply.get("type") == Stream.__struct_config__.tag
 
 
-def _replies(
-    client: Client, arguments: argparse.Namespace, request: Any
-) -> Generator[Any, None, None]:
+def _replies(client: Client, arguments: argparse.Namespace, request: Any) -> Generator[Any]:
     """Yields the reply, or each item of a stream."""
 
     def load(encoding: int, body: bytes) -> Any:
@@ -203,7 +201,7 @@ def _replies(
         if cause := timeout_cause(arguments.run_dir, error.to):
             raise OtpError(f"{error}; {cause}") from error
         raise
-    except (OtpError, UsageError):
+    except OtpError, UsageError:
         raise
     except Exception as error:  # any exception that the server lists in `refuses`
         raise OtpError(f"call {arguments.path}: {type(error).__name__}: {error}") from error

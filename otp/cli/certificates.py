@@ -116,7 +116,7 @@ def _issued_by(authority: x509.Certificate, file: Path) -> x509.Certificate:
         certificate.verify_directly_issued_by(authority)
     except OSError as error:
         problem = f"cannot read {file} ({error.strerror}); to create it, leave out --renew"
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         problem = f"{file} is not a certificate of this authority; ask its issuer to renew it"
     else:
         if data.count(b"-----BEGIN ") == 1:

@@ -201,7 +201,7 @@ def tree_lines(stream: TextIO | None = None) -> Sequence[str]:
     """The characters that draw a tree: ASCII if the stream, or stdout, cannot encode others."""
     try:
         "".join(view.UNICODE_LINES).encode((stream or sys.stdout).encoding or "ascii")
-    except (UnicodeEncodeError, LookupError):
+    except UnicodeEncodeError, LookupError:
         return view.ASCII_LINES
     return view.UNICODE_LINES
 

@@ -149,7 +149,7 @@ def _paths_in_file() -> list[str]:
         if not (file := project.find()) or project.distrust(file):
             return []
         tree = load(file, environ=AnyVariable(os.environ), imports=False)
-    except (OtpError, OSError):
+    except OtpError, OSError:
         return []
     return [path for path, _ in paths(tree)]
 

@@ -43,13 +43,15 @@ def _jobs(arguments: argparse.Namespace) -> None:
     jobs = view.jobs
     rows = [HEADINGS, *(_cells(job, processes) for job in jobs)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    heading, *lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+    heading, *lines = (
+        "  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows
+    )
     lines.insert(0, paint()(heading, "bold") if jobs else "no jobs")
     if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if jobs and tables.is_too_wide(lines):
-            cells = [(*HEADINGS, "REASON"), *map(_narrow_cells, jobs, rows[1:])]
+            cells = [(*HEADINGS, "REASON"), *map(_narrow_cells, jobs, rows[1:], strict=False)]
             optional = ("LAST RUN", "REASON", "NEXT RUN", "LAST SUCCESS")
             lines = tables.narrow(cells, tables.Layout(optional, minor=("TOOK", "NODE")), "jobs")
     print_answer(arguments, jobs, *lines)

@@ -312,7 +312,7 @@ def _follow(
                     printer.print(follower.read())
                 printer.show([line for line in unfinished.read() if is_wanted(line.path)])
                 control.receive(time.monotonic() + POLL_SECONDS)
-    except (EOFError, FileNotFoundError):
+    except EOFError, FileNotFoundError:
         text = exit_text(run_dir) if run_dir else ""
         if text:
             with suppress(FileNotFoundError):
@@ -341,7 +341,7 @@ class _UnfinishedLines:
         except Undecodable:  # an older node
             self._run_dir = ""
             return []
-        except (OtpError, OSError):  # the files can be read even if the node hangs or exits
+        except OtpError, OSError:  # the files can be read even if the node hangs or exits
             self._ask_at = time.monotonic() + ASK_AGAIN_SECONDS
             return []
 

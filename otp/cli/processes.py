@@ -133,9 +133,9 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
     rows = [cells(name, node) for name, node in found.nodes.items()]
     widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
     colour = paint()
-    lines = [colour("  ".join(map(str.ljust, headings, widths)).rstrip(), "bold")]
+    lines = [colour("  ".join(map(str.ljust, headings, widths, strict=False)).rstrip(), "bold")]
     for row, node in zip(rows, found.nodes.values(), strict=True):
-        name, verdict, *rest = map(str.ljust, row, widths)
+        name, verdict, *rest = map(str.ljust, row, widths, strict=False)
         verdict = colour(verdict, VERDICT_STYLES[node.verdict])
         lines.append("  ".join((name, verdict, *rest)).rstrip())
     if is_terminal(sys.stdout):

@@ -56,6 +56,6 @@ def rows_below(run_dir: str, paths: Sequence[str]) -> list[ProcessInfo]:
     try:
         with connection_to(run_dir) as control:
             rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
-    except (OtpError, OSError, EOFError):  # the command has succeeded, even if the node has ended
+    except OtpError, OSError, EOFError:  # the command has succeeded, even if the node has ended
         return []
     return [row for row in rows if is_in_any(row.path, paths)]

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from itertools import pairwise
 from pathlib import Path
-from typing import TypeVar
 
 from otp.cli.run import AnyVariable, node_name
 from otp.client.control_connection import ControlConnection
@@ -27,8 +26,6 @@ from otp.core.requests import GetDeclared
 from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
 from otp.spec.tree import NodeOptions
-
-T = TypeVar("T")
 
 
 def services_with_node_name(unit: Unit, account: pwd.struct_passwd) -> Iterator[Path]:
@@ -112,14 +109,14 @@ def require_no_newer_node(unit: Unit, account: pwd.struct_passwd, *, file: str) 
             )
 
 
-def _as_user(
+def _as_user[T](
     account: pwd.struct_passwd, find: Callable[[], list[T]], kind: type[list[T]]
 ) -> list[T]:
     if os.geteuid() not in (0, account.pw_uid):  # only root can see the nodes of another user
         return []
     try:
         return call_as(account, find, kind)
-    except (OtpError, OSError):
+    except OtpError, OSError:
         return []
 
 

@@ -97,7 +97,7 @@ def hint(file: str = "", name: str | None = None, *, explains: bool = False) -> 
 
     try:
         back = roll_back(find_link(file, name), dry_run=True)
-    except (UsageError, LinkInUse, OSError):
+    except UsageError, LinkInUse, OSError:
         return ""
     except OtpError as error:
         return str(error) if explains else ""

@@ -23,7 +23,7 @@ from collections.abc import (
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from contextvars import copy_context
-from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, TypeVar, overload
 
 from otp.client import start as blocking_start
 from otp.client.aio_tasks import AsyncTask, AsyncTasks
@@ -101,7 +101,6 @@ class AsyncNames:
         return len(entries)
 
 
-P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 Reported = TypeVar("Reported", bound=Report)
@@ -114,7 +113,7 @@ QUERY_THREADS_MAX = 64
 """How many queries can be in flight at once. Further ones wait."""
 
 
-def _controls(
+def _controls[**P, T](
     method: Callable[Concatenate[Node, P], T],
 ) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
     """Returns a method of `Node` as a coroutine, which runs it in a thread."""
@@ -126,7 +125,7 @@ def _controls(
     return controls
 
 
-def _asks(
+def _asks[**P, T](
     method: Callable[Concatenate[Node, P], T],
 ) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
     """Like `_controls`, for a query, which must be answered even if earlier requests hang."""
@@ -149,7 +148,7 @@ def _asks(
     return asks
 
 
-def _operates(
+def _operates[**P, T](
     method: Callable[Concatenate[Node, P], T],
 ) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
     """Like `_controls`, for a method that has its own connection and need not wait its turn."""
@@ -584,7 +583,7 @@ async def start(
 
 
 @asynccontextmanager
-async def _expecting(
+async def _expecting[Reported: Report](
     connect: Callable[[], Expected[Reported]], timeout: float
 ) -> AsyncIterator[Expected[Reported]]:
     """Receives reports from the start of the block, and waits for the missing ones at its end."""
@@ -602,7 +601,7 @@ async def _expecting(
         expected.close()
 
 
-async def _in_thread(work: Callable[[], T], executor: ThreadPoolExecutor | None = None) -> T:
+async def _in_thread[T](work: Callable[[], T], executor: ThreadPoolExecutor | None = None) -> T:
     """Runs a blocking function in a thread. A cancellation waits until the thread is done."""
     is_wanted = True
     cancellation = threading.Event()
@@ -614,7 +613,7 @@ async def _in_thread(work: Callable[[], T], executor: ThreadPoolExecutor | None 
         cancelled.set(cancellation)  # each call has its own context
         try:
             return work()
-        except StopIteration as error:  # Python 3.11 cannot put it into a future, which never ends
+        except StopIteration as error:  # a future cannot hold it
             raise RuntimeError("the request raised StopIteration") from error
 
     async def submit() -> T:

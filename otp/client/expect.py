@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import Generic, Self, TypeAlias, TypeVar
+from typing import Self, TypeAlias
 
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, Unexpected
 from otp.core.reports import Report
 from otp.core.requests import Subscribe
 
-T = TypeVar("T", bound=Report)
 Wanted: TypeAlias = "type[Report] | tuple[type[Report], str | None]"
 """A type of report, or a pair of a type and the path of one child."""
 
@@ -26,7 +25,7 @@ EXPECT_SECONDS = 15.0
 """Default timeout of `expect`."""
 
 
-class Expected(Generic[T]):
+class Expected[T: Report]:
     """Waits for reports, at the end of its `with` block. See `Node.expect`.
 
     Afterwards, `reports` has the expected reports in the order in which they were named, and

@@ -347,7 +347,7 @@ def is_running(run_dir: str) -> bool:
         sock.settimeout(CONNECT_SECONDS_MAX)
         try:
             sock.connect(socket_in(run_dir, "control.sock"))
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return False
         except OSError:
             return True  # a node that is too busy to accept

@@ -259,7 +259,7 @@ class CallThread:
         assert self._channel is not None
         try:
             frames = self._channel.frames.receive()
-        except (EOFError, ProtocolError):
+        except EOFError, ProtocolError:
             self._lost()
             return
         for frame in frames:

@@ -22,7 +22,7 @@ from base64 import b64decode, b64encode
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeVar
+from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 from etcd3gw.client import Etcd3Client
@@ -95,7 +95,7 @@ class _Stored(msgspec.Struct, frozen=True):
     value: msgspec.Raw
 
 
-class _Found(NamedTuple, Generic[T]):
+class _Found[T](NamedTuple):
     """The current value of a key; revision 0 without one."""
 
     revision: int = 0
@@ -327,7 +327,7 @@ class EtcdRecords(RemoteRecords):
         try:
             watch = client.session.post(url, json=request, timeout=client.timeout, stream=True)
             answer = watch.raw.readline()
-        except (OSError, HTTPError):
+        except OSError, HTTPError:
             self._use_member_after(endpoint)
             return
         if b'"created"' in answer and b'"canceled"' not in answer:
@@ -394,7 +394,7 @@ class EtcdRecords(RemoteRecords):
         try:
             # It passes through the log of etcd, as in `check_writable`.
             reply: Any = client.transaction({"failure": [_put(self._changed, b"")]})
-        except (Etcd3Exception, OSError):
+        except Etcd3Exception, OSError:
             return
         finally:
             client.session.close()
@@ -554,7 +554,7 @@ def _stored(items: list[Json]) -> Stored:
     return Stored(found.value, found.revision, b64decode(items[0]["value"]))
 
 
-def _decode(items: list[Json], kind: type[T]) -> _Found[T]:
+def _decode[T](items: list[Json], kind: type[T]) -> _Found[T]:
     """Decodes the only item of a reply, if there is one."""
     if not items:
         return _Found()
@@ -601,7 +601,7 @@ def _reason(error: Exception) -> str:
     try:
         reply = msgspec.json.decode(text)  # of etcd itself
         cause = str(reply.get("error") or reply["message"])  # the first one until etcd 3.5
-    except (msgspec.DecodeError, KeyError, TypeError):
+    except msgspec.DecodeError, KeyError, TypeError:
         text = TLS_CODES.sub(": ", text.rpartition("Caused by ")[2])
         cause = text.rstrip("'\"): ").rpartition(": ")[2].strip("'\")( ")
         cause = TIMEOUT.sub(r"no reply within \1 s", cause)

@@ -142,7 +142,7 @@ class KubernetesObject:
         reply = self._send_unthrottled(method, content)
         try:
             summary = msgspec.json.decode(reply.body, type=_Summary)
-        except (msgspec.MsgspecError, UnicodeError):
+        except msgspec.MsgspecError, UnicodeError:
             summary = _Summary()
         # Only a reply that names the object counts: the 404 of a proxy is not an empty store.
         is_object = summary.metadata.name == self._name and summary.metadata.resource_version

@@ -109,7 +109,7 @@ def _salvage(folder: Path, key: str) -> int:
     except StoreCorrupt:
         # If the log does not even open, the real attempt says why.
         return _UNCHANGED if store is None else _INCOMPLETE
-    except (StoreError, OSError):  # such as a full disk, or a copy that is in use
+    except StoreError, OSError:  # such as a full disk, or a copy that is in use
         return _UNCHANGED
     except Exception:  # damaged sizes can cause any error, even MemoryError
         return _INCOMPLETE

@@ -51,7 +51,7 @@ def has_damaged_pages(folder: str) -> bool:
     verify: Callable[..., object] = lmdb.verify.verify  # it has no annotations
     try:
         return bool(file_bytes(data) and verify(data, subdir=False))
-    except (OSError, MemoryError):
+    except OSError, MemoryError:
         return False
     except Exception:  # `VerifyError`, or bytes that the verifier does not expect
         return True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -16,7 +16,6 @@ NAME_KEY: Final = b"key"
 FIRST_KEY: Final = b"first"  # only a trimmed log has it
 CHANGES_KEY: Final = b"changes"  # counts the transactions of a synced log; version 0.2 ignores it
 
-T = TypeVar("T")
 
 encode = msgspec.msgpack.Encoder().encode
 decode_id = msgspec.msgpack.Decoder(EntryId).decode
@@ -46,7 +45,7 @@ def pack(value: Meta | EntryId | tuple[bytes, bytes]) -> bytes:
     return sha256(packed).digest() + packed
 
 
-def unpack(raw: bytes, decode: Callable[[bytes], T]) -> T | None:
+def unpack[T](raw: bytes, decode: Callable[[bytes], T]) -> T | None:
     """Returns the value, or None if it is damaged."""
     packed = raw[32:]
     return decode(packed) if sha256(packed).digest() == raw[:32] else None

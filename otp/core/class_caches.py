@@ -49,7 +49,7 @@ def _scripts_for(cls: type) -> list[script.Program]:
     return script.all_programs() if cls.__module__ == script.MAIN else []
 
 
-def per_class(compute: Callable[[Any], T]) -> Callable[[type], T]:
+def per_class[T](compute: Callable[[Any], T]) -> Callable[[type], T]:
     """Like `functools.cache`, for a function of one class."""
     return ClassCache(compute).__getitem__
 

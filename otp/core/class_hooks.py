@@ -97,7 +97,7 @@ def keywords_of(cls: type, program: Program) -> dict[str, Any]:
             continue
         try:
             value = eval(ast.unparse(keyword.value), program.variables)
-        except (NameError, AttributeError, LookupError, TypeError):  # a variable has changed
+        except NameError, AttributeError, LookupError, TypeError:  # a variable has changed
             continue
         keywords[keyword.arg] = _as_reference(value, program)
     return keywords
@@ -130,7 +130,7 @@ def _parse(source: str) -> tuple[list[ast.ClassDef], set[str]]:
     try:
         with warnings.catch_warnings(action="ignore"):  # Python has shown them once
             tree = ast.parse(source)
-    except (SyntaxError, ValueError):  # the file has changed
+    except SyntaxError, ValueError:  # the file has changed
         return [], set()
 
     once = [one for one in tree.body if isinstance(one, ast.Assign | ast.AnnAssign)]

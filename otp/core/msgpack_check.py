@@ -43,7 +43,7 @@ def encoded(value: Any) -> bytes | None:
     """Returns a value as msgpack, or None if msgpack cannot encode it."""
     try:
         return _encode(value)
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return None
 
 
@@ -129,7 +129,7 @@ def zone_check(annotation: Any) -> Check | None:
 def _info_of(annotation: Any) -> types.Type | None:
     try:
         return types.type_info(annotation)
-    except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
+    except TypeError, NameError:  # its values are pickled, or cannot be decoded at all
         return None
 
 
@@ -270,7 +270,7 @@ def never_arrives(annotation: Any) -> str:
 def _may_be_pickled(annotation: Any) -> bool:
     try:
         info = types.type_info(annotation)
-    except (TypeError, NameError):
+    except TypeError, NameError:
         parts = typing.get_args(annotation)
         return not parts or any(map(_may_be_pickled, parts))
     return any(isinstance(part, types.AnyType | types.CustomType) for part in _all_in(info))

@@ -87,7 +87,7 @@ def _import_tagged() -> Any:
     """Imports `values.tagged`, which few processes need. A failure must not hide the exception."""
     try:
         from otp.values import tagged
-    except (ImportError, OSError):  # such as too many open files
+    except ImportError, OSError:  # such as too many open files
         return None
     return tagged
 

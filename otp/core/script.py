@@ -24,9 +24,8 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from types import CellType, ModuleType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
-T = TypeVar("T")
 MAIN = "__main__"
 DELETED = b""
 """The data of an attribute that the program has deleted."""
@@ -445,7 +444,7 @@ def owner(variables: dict[str, Any]) -> Program | None:
     return _add_own(variables, None)
 
 
-def discovering(dump: Callable[..., T], *arguments: Any) -> T:
+def discovering[T](dump: Callable[..., T], *arguments: Any) -> T:
     """Pickles something, and does it again if one of its functions has led to an unknown script.
 
     The classes of that script were pickled by value until then, and would exist twice.

@@ -221,8 +221,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             attributes, _ = found[2]
             for name in _NEVER_SENT:
                 attributes.pop(name, None)
-            if sys.version_info >= (3, 14):
-                attributes["__annotations__"] = annotations_of(obj)
+            attributes["__annotations__"] = annotations_of(obj)
             if found[0] is by_value._make_skeleton_class and is_from_script(obj):
                 return *self._reduce_local_class(obj, found[1]), *found[2:]
         return found
@@ -673,8 +672,7 @@ def attributes_of(cls: type) -> dict[str, Any]:
         if "__post_init__" in cls.__dict__:
             attributes["__post_init__"] = cls.__dict__["__post_init__"]
         return {k: v for k, v in attributes.items() if k not in cls.__struct_fields__}
-    if sys.version_info >= (3, 14):
-        attributes["__annotations__"] = annotations_of(cls)
+    attributes["__annotations__"] = annotations_of(cls)
     if isinstance(cls, abc.ABCMeta):
         registered = [reference() for reference in abc._get_dump(cls)[0]]  # type: ignore[attr-defined]
         if registered:

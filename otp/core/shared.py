@@ -9,15 +9,13 @@ from __future__ import annotations
 
 import operator
 import pickle
-from typing import Any, NoReturn, SupportsIndex, TypeVar, cast
+from typing import Any, NoReturn, SupportsIndex, cast
 
 from otp.core import pickled, pickling
 from otp.core.pickled import MappedBuffers, Pickled, Reduced
 
-T = TypeVar("T")
 
-
-def share(value: T) -> T:
+def share[T](value: T) -> T:
     """Copies a value to shared memory once, so that many calls can use it without another copy::
 
         weights = otp.share(numpy.load("weights.npy"))

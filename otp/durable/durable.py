@@ -262,7 +262,7 @@ class Durable:
         """Yields the annotations whose values can never be saved. The rest of the class works."""
         try:
             hints = {f"{cls.__name__}.{name}": hint for name, hint in fields_of(cls).items()}
-        except (NameError, TypeError):  # `field_problems` reports it
+        except NameError, TypeError:  # `field_problems` reports it
             return
         for method in methods_of(cls).values():
             for name, hint in method.argument_types.items():

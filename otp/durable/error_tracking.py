@@ -55,7 +55,7 @@ def trace_in_sender(later: Later, error: Exception, *, has_raised: bool) -> bool
         return False
     try:
         body = msgspec.msgpack.decode(later.body, type=_Body)
-    except (ValueError, RecursionError):  # the request for a server may be an array
+    except ValueError, RecursionError:  # the request for a server may be an array
         body = _Body()
     if body.notes.headers:
         seconds = error.seconds if type(error) is CallTimeout else 0.0

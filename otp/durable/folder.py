@@ -142,7 +142,7 @@ def known_nodes(config: DurableConfig) -> tuple[str, ...]:
 def _saved_layout(config: DurableConfig) -> Layout | None:
     try:
         return msgspec.json.decode(Path(config.dir, LAYOUT_FILE).read_bytes(), type=Layout)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

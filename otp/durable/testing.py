@@ -176,7 +176,8 @@ class DurableKit:
         call = partial(awaited, self._call) if awaits else self._call
         send = partial(awaited, self._cast) if awaits else self._cast
         owner = HandleOwner(call, send, lambda _: None, self._cast, awaits)
-        return Handle(owner, cls, to, **{"timeout": None, **options})
+        options.setdefault("timeout", None)
+        return Handle(owner, cls, to, **options)
 
     def _call(self, to: str, request: Invocation, *, timeout: float) -> Any:
         answer = self._answer(to, request.dump("")[1])

@@ -66,7 +66,7 @@ class Leases:
         if source is not None and not (source.remote or source.confined or source.member):
             try:
                 message = _decode(envelope.body)
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 message = None
         match message:
             case AskForLease(to) if envelope.kind == CALL:

@@ -98,5 +98,5 @@ def _version_of(path: str) -> tuple[int, ...]:
 def _has_changed(path: str, used: bytes) -> bool:
     try:
         return read_key_file(path, secret=False) != used
-    except (StartError, OSError):
+    except StartError, OSError:
         return False

@@ -58,7 +58,7 @@ def _method_of(call: Envelope) -> str:
         if call.codec == PICKLE:
             plain = bytes(pickled.plain_part(plain, *pickled.KINDS) or b"")
         return _decode_tag(plain).type
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
 
 

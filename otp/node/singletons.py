@@ -136,7 +136,7 @@ class SingletonDirectory:
             return False
         try:
             request = msgspec.msgpack.decode(call.body, type=Whereis | WillRun)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         if isinstance(request, WillRun) and self.will_run(request.address):
             return False

@@ -28,7 +28,7 @@ def is_only_on_disk(code: Code, module: str, attribute: str) -> bool:
             if not saved.file_of(module):
                 return bool(disk.file_of(module))
             return disk.defines(module, attribute)
-    except (OSError, CodeError, SyntaxError, ValueError, ImportError, RecursionError, MemoryError):
+    except OSError, CodeError, SyntaxError, ValueError, ImportError, RecursionError, MemoryError:
         return False  # the parser raises the last two for deeply nested code
 
 

@@ -106,7 +106,7 @@ def _with_texts(spec: WireChild, change: Callable[[str, str], str]) -> WireChild
     """Passes every text that may contain a path through `change`, with the word before it."""
 
     def words(command: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(map(change, ("", *command), command))
+        return tuple(map(change, ("", *command), command, strict=False))
 
     def probe(check: WireProbe | None) -> WireProbe | None:
         return check and replace(check, command=words(check.command))

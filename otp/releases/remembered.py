@@ -123,7 +123,7 @@ def decode(data: bytes, link: str, target: str) -> History:
         msgspec.json.encode(content)  # a name that is not UTF-8 would break the node's answers
     except Unusable:
         raise
-    except (ValueError, RecursionError, msgspec.ValidationError):
+    except ValueError, RecursionError, msgspec.ValidationError:
         raise Unusable("it is damaged") from None
     paths = [one.path for found in content.histories for one in (*found.earlier, found.current)]
     if not paths or not all(os.path.isabs(path) and "\0" not in path for path in paths):

@@ -141,7 +141,7 @@ def check_processes(children: Iterable[NewChild], folders: ReleaseFolders) -> Fi
         for pid in (pid for top in child.pids for pid in subtree(top)):
             try:
                 process = _read_process(pid)
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue  # it has exited
             except OSError:
                 if child.path not in findings.unchecked:

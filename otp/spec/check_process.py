@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from importlib import machinery
 from multiprocessing.connection import Connection, Pipe
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from otp.core.errors import StartError
 from otp.core.imports import importer
@@ -30,8 +30,6 @@ from otp.core.text import format_value
 
 EXIT_SECONDS_MAX = 2.0
 """Timeout for the exit functions of the modules, and then for killing what they have started."""
-
-T = TypeVar("T")
 
 
 class NoAnswer(Exception):
@@ -54,7 +52,7 @@ class Setting(NamedTuple):
     """The version of the node's Python, such as "3.11"."""
 
 
-def run(
+def run[T](
     job: Callable[[], T], setting: Setting, seconds: float, *, seconds_max: float = math.inf
 ) -> T:
     """Returns the result of `job`, which must be picklable. Raises NoAnswer.
@@ -92,7 +90,7 @@ def _start(setting: Setting, fd: int) -> subprocess.Popen[bytes]:
         raise NoAnswer(f"cannot start a process to import the code: {error}") from error
 
 
-def _exchange(
+def _exchange[T](
     connection: Connection,
     job: Callable[[], T],
     setting: Setting,
@@ -122,7 +120,7 @@ def _exchange(
                     )
                 case _, result:
                     return cast(T, result)
-    except (EOFError, OSError):
+    except EOFError, OSError:
         if setting.python and not has_started:
             text = f"{setting.python} is not a working Python"
             raise WrongPython(f"{text}: create its virtual environment again") from None

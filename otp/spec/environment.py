@@ -170,7 +170,7 @@ def _user(text: str) -> pwd.struct_passwd | None:
         import pwd  # Windows has none
 
         return pwd.getpwuid(int(text)) if _is_number(text) else pwd.getpwnam(text)
-    except (ImportError, KeyError, ValueError):
+    except ImportError, KeyError, ValueError:
         if _is_number(text):
             return None
         raise LookupError(f"there is no user {text!r} on this machine") from None
@@ -183,7 +183,7 @@ def _group(text: str) -> int:
         import grp  # Windows has none
 
         return grp.getgrnam(text).gr_gid
-    except (ImportError, KeyError, ValueError):
+    except ImportError, KeyError, ValueError:
         raise LookupError(f"there is no group {text!r} on this machine") from None
 
 

@@ -133,7 +133,7 @@ class StartFacts(Facts):
         """Without annotations, and with None for each default value."""
         try:
             parameters = signature_of(self._value).parameters.values()
-        except (TypeError, ValueError):  # some functions in C have no signature
+        except TypeError, ValueError:  # some functions in C have no signature
             return [Parameter("any", Parameter.VAR_KEYWORD)]
         return [
             Parameter(
@@ -149,7 +149,7 @@ class StartFacts(Facts):
         """The parameters that are annotated as `str`, alone or with None."""
         try:
             parameters = signature_of(self._value).parameters.values()
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return []
         return [one.name for one in parameters if one.kind in _BY_NAME and _is_text(one.annotation)]
 

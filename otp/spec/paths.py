@@ -83,7 +83,7 @@ def _fits(path: str, pattern: str) -> bool:
     """Compares part by part, so that a wildcard never crosses a slash."""
     parts = path.split("/")
     wanted = pattern.split("/")
-    return len(parts) == len(wanted) and all(map(fnmatchcase, parts, wanted))
+    return len(parts) == len(wanted) and all(map(fnmatchcase, parts, wanted, strict=False))
 
 
 def select(word: str, entries: Iterable[Entry], precedence: Precedence) -> list[Entry]:

@@ -153,7 +153,7 @@ def is_period(value: Any) -> bool:
 def _is_host_port(value: Any) -> bool:
     try:
         return text.is_token(text.split_host_port(value)[0], "/@<>")
-    except (AttributeError, ValueError):
+    except AttributeError, ValueError:
         return False
 
 
@@ -212,7 +212,7 @@ def _is_rlimit(value: Any) -> bool:
 def _is_pattern(value: Any) -> bool:
     try:
         return isinstance(value, str) and bool(re.compile(value))
-    except (re.error, RecursionError, OverflowError):
+    except re.error, RecursionError, OverflowError:
         return False
 
 

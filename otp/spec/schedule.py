@@ -91,7 +91,7 @@ def _zone(name: str) -> tzinfo:
             return zoneinfo.ZoneInfo.from_file(file)
     except FileNotFoundError:
         return zoneinfo.ZoneInfo("UTC")
-    except (OSError, ValueError, zoneinfo.ZoneInfoNotFoundError):
+    except OSError, ValueError, zoneinfo.ZoneInfoNotFoundError:
         if not name:
             with suppress(ValueError):
                 return _rule(given)

@@ -99,7 +99,7 @@ class MemoryGuard:
         process.blocked_checks.pop("memory_max", None)
         try:
             return self._measure(pids, process.spec.memory_max, server)
-        except (FileNotFoundError, ProcessLookupError):  # one of the processes has just exited
+        except FileNotFoundError, ProcessLookupError:  # one of the processes has just exited
             return 0
         except OSError as error:  # such as too many open files
             process.blocked_checks["memory_max"] = str(error)

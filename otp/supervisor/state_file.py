@@ -217,7 +217,7 @@ def _try_lock(path: str) -> int | None:
     return None
 
 
-def _entries_at(path: str, model: T) -> dict[str, int]:
+def _entries_at[T: (list[str], dict[str, int])](path: str, model: T) -> dict[str, int]:
     """Returns the entries in the file of a folder, if its content has the type of `model`."""
     found = _read(path, _OfFolder)
     if found is None or type(found.content) is not type(model):
@@ -229,7 +229,7 @@ def _entries(content: list[str] | dict[str, int]) -> dict[str, int]:
     return dict.fromkeys(content, 0) if isinstance(content, list) else {**content}
 
 
-def _like(model: T, entries: dict[str, int]) -> T:
+def _like[T: (list[str], dict[str, int])](model: T, entries: dict[str, int]) -> T:
     return [*entries] if isinstance(model, list) else entries
 
 

@@ -52,7 +52,7 @@ def results(
                 while True:
                     try:
                         data = pickle.load(file)  # our own envelope, so it runs no user code
-                    except (EOFError, pickle.UnpicklingError, ConnectionResetError):
+                    except EOFError, pickle.UnpicklingError, ConnectionResetError:
                         break
                     stream.note_result()
                     yield pickling.loads(data)
@@ -142,7 +142,7 @@ class _Writer:
                     rest = rest[self._socket.send(rest, socket.MSG_NOSIGNAL) :]
                 except BlockingIOError:
                     self._wait_for_room()
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             raise _NobodyReads from None
 
     def _wait_for_room(self) -> None:

@@ -85,7 +85,7 @@ def can_load(data: bytes) -> bool:
     """Whether this process can load a pickle."""
     try:
         pickle.loads(data)
-    except (Exception, SystemExit):  # such as a module that only the worker can import
+    except Exception, SystemExit:  # such as a module that only the worker can import
         return False
     return True
 

@@ -15,7 +15,7 @@ from functools import partial
 from itertools import chain
 from multiprocessing import pool as standard
 from queue import Empty, SimpleQueue
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from otp.tasks.map_jobs import Jobs
 from otp.tasks.pool_calls import Chunk, Failure, Item
@@ -235,7 +235,7 @@ class Feeder:
             self._wakeups.put(None)
 
 
-class IMapIterator(standard.IMapIterator, Generic[T]):  # type: ignore[type-arg]
+class IMapIterator[T](standard.IMapIterator):  # type: ignore[type-arg]
     """The results of `imap` or `imap_unordered`. It can go on after an item that has failed."""
 
     def __init__(self, feeder: Feeder, *, is_ordered: bool, has_chunks: bool) -> None:

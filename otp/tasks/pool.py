@@ -414,7 +414,7 @@ class OwnPoolThread(PoolThread):
         """Takes the result of a call. The process gets the next one before anything else."""
         try:
             frames = link.frames.receive()
-        except (EOFError, ProtocolError):
+        except EOFError, ProtocolError:
             self._close_link(link)
             return
         answers = [decode_frame(frame) for frame in frames]

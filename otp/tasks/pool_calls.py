@@ -368,7 +368,7 @@ def _unpack(result: bytes | Pickled) -> tuple[Any, Exception | None]:
 def _crash(name: str, reason: Reason) -> Exception:
     try:
         from otp.tasks import crashes  # only now, since it imports multiprocessing
-    except (OSError, RuntimeError):  # no descriptor is free, or the program is exiting
+    except OSError, RuntimeError:  # no descriptor is free, or the program is exiting
         return TaskFailed(task=name, reason=reason)
     return crashes.TaskFailed(task=name, reason=reason)
 
@@ -379,7 +379,7 @@ def broken_pool(text: str, cause: BaseException | None) -> Exception:
         from concurrent.futures.process import BrokenProcessPool  # it imports multiprocessing
 
         error = BrokenProcessPool(text)
-    except (OSError, RuntimeError):  # as in `_crash`
+    except OSError, RuntimeError:  # as in `_crash`
         error = futures.BrokenExecutor(text)
     error.__cause__ = cause
     return error

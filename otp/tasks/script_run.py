@@ -140,7 +140,7 @@ def lacks_guard() -> bool:
     """Whether there is a script that `with_script` refuses because it has no guard."""
     try:
         return has_script() and not _has_guard(_compile(*_location()))
-    except (OSError, ImportError, SyntaxError, ValueError):
+    except OSError, ImportError, SyntaxError, ValueError:
         return False
 
 

@@ -97,7 +97,7 @@ def digest(value: object) -> tuple[Digests, int]:
     reader = _Reader()
     try:
         texts = dict(reader.parts(value, ()))
-    except (_TooLarge, ValueError):  # `repr` refuses a huge integer
+    except _TooLarge, ValueError:  # `repr` refuses a huge integer
         texts = {(): "large"}
     digests = {path: crc32(text.encode(errors="replace")) for path, text in texts.items()}
     return digests, reader.count

@@ -657,7 +657,7 @@ def _read_files_backwards(source: _Source, files: list[str], untimed_max: int) -
                     # Decodes the last line alone, since `find_logs` needs no other.
                     yield from source.decode(lines[-1:], path, 0.0)
                     yield from reversed(source.decode(lines[:-1], path, 0.0))
-        except (FileNotFoundError, UnsafePath):
+        except FileNotFoundError, UnsafePath:
             continue  # rotated in this moment, or replaced by another user
 
 
@@ -791,7 +791,7 @@ class LogFollower:
         for path, name in find_logs(folder).items():
             try:
                 self._tails[name] = _Tail(_source(folder, name), None) if wanted(path) else None
-            except (FileNotFoundError, UnsafePath):
+            except FileNotFoundError, UnsafePath:
                 continue  # rotated by another program; `read` finds the next file
 
     def read(self) -> list[LogLine]:

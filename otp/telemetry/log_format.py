@@ -110,7 +110,7 @@ def time_in(line: bytes) -> float | None:
             year, _, month, day, clock, fraction, zone = match.groups("")
             at = f"{year}-{month}-{day}T{clock}.{fraction:0<6}{zone}"
             return datetime.fromisoformat(at).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass  # such as month 13
     return None
 
@@ -150,7 +150,7 @@ def _objects_as_json(prefix: bytes, lines: bytes) -> bytes:
         try:
             if len(_decode_objects(lines)) == count:
                 return _surround(prefix, lines, b"}")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass  # at least one line is something else
     return b"".join([json_line(prefix, line) for line in lines.decode()[:-1].split("\n")])
 
@@ -161,7 +161,7 @@ def json_line(prefix: bytes, line: str) -> bytes:
         try:
             _decode_object(line)
             return prefix + line.encode(errors="backslashreplace") + b"}\n"
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass  # it is not JSON
     return prefix + _encode(line) + b"}\n"
 

@@ -45,5 +45,5 @@ def _start_of(payload: bytes) -> str:
     try:
         first = next(texts)
         return first if ":" in first else f"{first}:{next(texts)}"
-    except (StopIteration, ValueError):
+    except StopIteration, ValueError:
         return ""

@@ -7,7 +7,6 @@ This module is pure. All trees are expanded (see `otp.spec.replicas`).
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -32,7 +31,6 @@ from otp.spec.diff import (
 from otp.spec.replicas import is_replica_group
 from otp.supervisor.children import check_supervisor
 
-T = TypeVar("T")
 Includes = Callable[[WireChild], bool]
 """Tells whether a child gets its code from the release."""
 
@@ -288,7 +286,7 @@ def path_of(address: str) -> Path:
     return tuple(address.split("/")) if address else ()
 
 
-def nearest(pins: Mapping[str, T], address: str, default: T) -> T:
+def nearest[T](pins: Mapping[str, T], address: str, default: T) -> T:
     """Returns the value for this address, or for the nearest supervisor above it."""
     while address and address not in pins:
         address = address.rpartition("/")[0]

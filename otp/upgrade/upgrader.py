@@ -518,7 +518,7 @@ class Upgrader:
             while above is not None and not (above.spec.give_up or above.spec.retries):
                 above = above.parent
             if above is not None and _has_failed(child):
-                self._reactor.after(above.spec.give_up or RETRYING.max, again)
+                self._reactor.after(above.spec.give_up or float(RETRYING.max), again)
 
         def again() -> None:
             if self._states is not states:

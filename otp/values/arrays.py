@@ -122,7 +122,7 @@ def as_lists(plain: dict[Any, Any]) -> Any:
     try:
         encoding = msgspec.convert(plain, _Array)
         items = _items(encoding)
-    except (msgspec.ValidationError, KeyError, ValueError, struct.error):
+    except msgspec.ValidationError, KeyError, ValueError, struct.error:
         return plain
     if len(items) != math.prod(encoding.shape) or min(encoding.shape, default=0) < 0:
         return plain

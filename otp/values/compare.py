@@ -96,9 +96,9 @@ def _columns(cls: Any, sent: list[Any], got: list[Any]) -> list[_Pair] | None:
         return [] if sent == got else None
     if kind == "time":
         alike = sent == got and eq(*column(attrgetter("fold")))
-        return [] if alike and all(map(is_, *column(attrgetter("tzinfo")))) else None
+        return [] if alike and all(map(is_, *column(attrgetter("tzinfo")), strict=False)) else None
     if issubclass(cls, enum.Enum):
-        return [] if all(map(is_, sent, got)) else None
+        return [] if all(map(is_, sent, got, strict=False)) else None
     if hasattr(cls, "__attrs_attrs__"):
         return [] if equal(sent, got) else None
     if cls is dict:
@@ -128,7 +128,7 @@ def equal(sent: Any, got: Any) -> bool | None:
     """Returns None if `==` has no single answer, as for arrays and tables."""
     try:
         return bool(sent == got)
-    except (ValueError, TypeError, RuntimeError):
+    except ValueError, TypeError, RuntimeError:
         return None
 
 

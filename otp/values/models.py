@@ -118,7 +118,7 @@ def serialized(model: Any, name: str, mode: str) -> Any:
         if is_root(type(model)):
             return model.model_dump(**options)
         return model.model_dump(include={name}, **options)[name]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return msgspec.UNSET
 
 

@@ -67,7 +67,7 @@ def from_text(cls: type[datetime | time], text: str) -> datetime | time | str:
 
     try:
         zone = ZoneInfo(match["zone"])
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         problem = f"the time zone {match['zone']!r} is unknown"
         raise ValueError(f"{problem}: check its name, or install tzdata") from None
     if isinstance(value, datetime) and match["iso"].endswith("Z"):

@@ -24,7 +24,6 @@ from otp.core.class_caches import recent
 from otp.core.hints.reading import without_alias
 from otp.values import aliases, arrays, models
 
-T = TypeVar("T")
 Kind = Literal[
     "other", "union", "items", "tuple", "map", "record",
     "time", "text", "deque", "special map", "array", "scalar", "model", "added",
@@ -68,7 +67,7 @@ class AddedType(NamedTuple):
 added: dict[type, AddedType] = {}
 
 
-def add_type(
+def add_type[T](
     cls: type[T], form: Any, *, dump: Callable[[T], Any], load: Callable[[Any], T]
 ) -> None:
     """Lets actors save the objects of a class, and send them to other nodes::

@@ -40,7 +40,7 @@ class _Awaited(PendingCall):
     ready: deque[Step]
     step: Step
 
-    def __await__(self) -> Generator[_Awaited, None, None]:
+    def __await__(self) -> Generator[_Awaited]:
         if not self.settled:
             yield self
 

@@ -101,7 +101,7 @@ class StreamReader:
         self._renew_seconds = stream.renew_seconds
         self._renewed_at = 0.0
 
-    def items(self, timeout: float) -> Generator[Any, None, None]:
+    def items(self, timeout: float) -> Generator[Any]:
         """Yields the items for a caller that blocks."""
         item = None
         try:
@@ -165,10 +165,10 @@ class _Failed:
         self._error = cast(Exception, error) if is_own else StreamClosed(to=self._to, seconds=None)
 
 
-class BlockingItems(_Failed, Generator[Any, None, None]):
+class BlockingItems(_Failed, Generator[Any]):
     """The stream that a handle returns if it blocks."""
 
-    def __init__(self, items: Generator[Any, None, None], to: str) -> None:
+    def __init__(self, items: Generator[Any], to: str) -> None:
         self._items, self._to = items, to
 
     def send(self, value: object, /) -> Any:
@@ -188,10 +188,10 @@ class BlockingItems(_Failed, Generator[Any, None, None]):
         return self._items.throw(*error)
 
 
-class AwaitedItems(_Failed, AsyncGenerator[Any, None]):
+class AwaitedItems(_Failed, AsyncGenerator[Any]):
     """The stream that a handle for asyncio returns."""
 
-    def __init__(self, items: AsyncGenerator[Any, None], to: str) -> None:
+    def __init__(self, items: AsyncGenerator[Any], to: str) -> None:
         self._items, self._to = items, to
 
     async def asend(self, value: object, /) -> Any:

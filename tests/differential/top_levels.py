@@ -92,7 +92,7 @@ class Script(NamedTuple):
     def _lines(self, steps: list[Step]) -> list[str]:
         return [line for part, line in steps if line and part in self.parts]
 
-    def smaller(self) -> Iterator["Script"]:
+    def smaller(self) -> Iterator[Script]:
         """Yields this script without one of its parts, pools, options or lines."""
         for number in self.parts:
             yield self._replace(parts={n: part for n, part in self.parts.items() if n != number})

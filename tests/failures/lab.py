@@ -350,7 +350,9 @@ class Lab:
 
         eventually(lambda: self._strangers() <= 1, within=HEAL_SECONDS, what="no stray process")
         eventually(
-            lambda: all(map(int.__le__, self._count_descriptors(), self._descriptors)),
+            lambda: all(
+                map(int.__le__, self._count_descriptors(), self._descriptors, strict=False)
+            ),
             within=PATIENCE_SECONDS,
             what=f"at most {self._descriptors} descriptors, not {self._count_descriptors()}",
         )

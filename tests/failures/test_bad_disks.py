@@ -52,7 +52,7 @@ def disk(tmp_path_factory):
     for command in ([*AS_USER, "true"], *commands):
         try:
             subprocess.run(command, check=True, capture_output=True)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             pytest.skip(f"{command[0]} does not work here")
     yield folder
     subprocess.run(["umount", "--lazy", folder], check=True)

@@ -190,7 +190,7 @@ class RealSite:
             if "/actor" in row.path and row.status == "running":
                 return int(self._project.actor(row.path.removeprefix("shop/")).version())
             folder = Path(psutil.Process(row.pid).cwd())
-        except (otp.OtpError, psutil.Error):
+        except otp.OtpError, psutil.Error:
             return 0
         return int(folder.name) if folder.parent.name == "releases" else 0
 

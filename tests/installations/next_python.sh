@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-PACKAGES=ca-certificates,etcd-server,git,iproute2,nftables,openssl,procps,python3.14-venv,redis-server
+PACKAGES=ca-certificates,etcd-server,git,iproute2,nftables,openssl,procps,python3.15-venv,redis-server
 debian=${XDG_CACHE_HOME:-$HOME/.cache}/ballot-otp/debian-testing
 pip=.venv/bin/pip
 
@@ -83,7 +83,7 @@ umount --lazy .
 cd /src
 export PATH=/venv/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8
 hash -r
-[ -x /venv/bin/pip ] || python3.14 -m venv /venv
+[ -x /venv/bin/pip ] || python3.15 -m venv /venv
 /venv/bin/pip install -qq -c requirements.lock -e '.[test,examples]' \
     || skip 'pip cannot install the packages for this Python'
 /venv/bin/python -m pytest "$@"

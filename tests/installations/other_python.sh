@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs all quick tests, and some long ones, on another Python: tests/installations/other_python.sh 3.14 [OPTIONS OF PYTEST]
+# Runs all quick tests, and some long ones, on another Python: tests/installations/other_python.sh 3.15 [OPTIONS OF PYTEST]
 #
 # Takes that Python from conda-forge, whose builds lack the calls of newer C libraries, and keeps it in
 # .venv. Only without micromamba, it takes one from PATH. The script exits with 77 if it cannot get the
@@ -24,7 +24,7 @@ SENSITIVE=(
 NO_TESTS=5 # an exit code of pytest
 
 if [[ ! ${1:-} =~ ^3\.[0-9]+$ ]]; then
-    echo "usage: $0 VERSION [OPTIONS OF PYTEST], with a version such as 3.14" >&2
+    echo "usage: $0 VERSION [OPTIONS OF PYTEST], with a version such as 3.15" >&2
     exit 2
 fi
 version=$1

@@ -3,7 +3,7 @@
 #
 # An ordinary user runs them on conda-forge's Python 3.15, with the umask 002, a soft limit of 1,024
 # open files, and Los Angeles time. That user gets a shallow clone with the uncommitted changes, and
-# needs no access to this checkout. The script needs root, micromamba, a C compiler and .venv. It fails
+# needs no access to this checkout. The script needs root, micromamba and .venv. It fails
 # if anything is missing, so that a green run has always checked all of this.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -7,13 +7,13 @@ import sys
 import tomllib
 from pathlib import Path
 
-from tests.server.image import CHECKOUT, PYTHON, debian, run, unpack
+from tests.server.image import CHECKOUT, PYTHON, add_python, debian, run, unpack
 from tests.shop.editions import Edition, replaced
 from tests.system.singletons import witness
 
 MANIFESTS = CHECKOUT / "deploy" / "kubernetes"
 BASE = f"docker.io/library/python:{PYTHON}-slim"
-BASE_PACKAGES = "passwd,python-is-python3,python3-pip"
+BASE_PACKAGES = "passwd"
 """A Debian with these packages takes the place of `BASE`, so that no registry is needed."""
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 WORKDIR = "/app"
@@ -46,7 +46,7 @@ async def edition(request: Request) -> int:
 
 def build(root: Path, *, cache: Path) -> None:
     unpack(debian(cache, BASE_PACKAGES), root)
-    (root / f"usr/lib/python{PYTHON}/EXTERNALLY-MANAGED").unlink()
+    add_python(root)
     _download_wheels(root / "wheels")
     text = (MANIFESTS / "image" / "Containerfile").read_text().replace("\\\n", "")
     workdir = "/"

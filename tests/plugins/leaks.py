@@ -57,7 +57,7 @@ class Leaks:
         self._expected = read_settings()
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_teardown(self) -> Generator[None, None, None]:
+    def pytest_runtest_teardown(self) -> Generator[None]:
         try:
             yield
         finally:

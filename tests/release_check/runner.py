@@ -69,7 +69,7 @@ def load(folder: Path, step: Step) -> Result:
         return Result(**json.loads((folder / f"{step.name}.json").read_text("utf-8")))
     except FileNotFoundError:
         return Result(NOT_RUN, "not started")
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return Result(NOT_RUN, "its saved result is damaged")
 
 

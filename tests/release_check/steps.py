@@ -34,7 +34,7 @@ STEPS = (
     Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
     Step("test-compat", "make test-compat ALL=1", minutes_max=120),
     Step("test-lowest", "make test-lowest", minutes_max=45),
-    Step("test-python", "make test-python VERSION=3.14", minutes_max=60),
+    Step("test-python", "make test-python", minutes_max=60),
     Step("test-libraries", "make test-libraries", minutes_max=120),
     # Timings do not judge here; that the benchmarks run to their end does.
     Step("bench", "make bench ARGS=--once", minutes_max=60),

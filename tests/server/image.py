@@ -15,10 +15,10 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 CHECKOUT = HERE.parent.parent
 SUITE = "trixie"
-PYTHON = "3.13"
+PYTHON = "3.15"
 PACKAGES = (
     "caddy,curl,dbus,dbus-user-session,git,libpam-systemd,linux-image-cloud-amd64,openssh-server,"
-    "polkitd,procps,python3-venv,sudo,systemd-sysv,udev"
+    "polkitd,procps,sudo,systemd-sysv,udev"
 )
 HOST_PACKAGES = {
     "apt-get": "apt",
@@ -48,6 +48,8 @@ def check_host() -> None:
     if os.getuid() != 0:
         raise CannotRun("only root can install Debian into a folder: sudo make test-server")
     missing = [tool for tool in HOST_PACKAGES if shutil.which(tool) is None]
+    if shutil.which("micromamba") is None:
+        raise CannotRun(f"cannot find micromamba, which installs Python {PYTHON}")
     if missing:
         packages = sorted({HOST_PACKAGES[tool] for tool in missing})
         raise CannotRun(f"cannot find {', '.join(missing)}: apt-get install {' '.join(packages)}")
@@ -57,12 +59,13 @@ def build(folder: Path, *, cache: Path) -> None:
     """Writes `vmlinux`, `system.img`, `volume.img` and the ssh `key` into an empty folder."""
     root = folder / "root"
     unpack(debian(cache, PACKAGES), root)
+    add_python(root)
     copy_checkout(root / "srv/ballot")
     _download_wheels(root / "srv/wheels")
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key")
     public_key = (folder / "key.pub").read_text()
     setup = ("bash", "/srv/ballot/tests/server/setup.sh", public_key)
-    run("chroot", root, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", *setup)
+    run("chroot", root, "/usr/bin/env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", *setup)
     (folder / "vmlinux").write_bytes(unpack_kernel((root / "vmlinuz").read_bytes()))
     run("mke2fs", "-q", "-t", "ext4", "-d", root, folder / "system.img", "4G")
     run("mke2fs", "-q", "-t", "ext4", folder / "volume.img", "1G")
@@ -89,6 +92,18 @@ def debian(cache: Path, packages: str) -> Path:
 def unpack(archive: Path, root: Path) -> None:
     root.mkdir()
     run("tar", "--extract", "--numeric-owner", "--file", archive, "--directory", root)
+
+
+def add_python(root: Path) -> None:
+    """Installs conda-forge's Python in /usr/local, since that of Debian is too old."""
+    prefix = root / "python"
+    run(
+        *("micromamba", "create", "--quiet", "--yes", "--always-copy", "--prefix", prefix),
+        *("--relocate-prefix", "/usr/local", "--override-channels", "--channel", "conda-forge"),
+        *(f"python={PYTHON}", "pip"),
+    )
+    run("cp", "--archive", "--remove-destination", *prefix.glob("[bl]i[nb]"), root / "usr/local")
+    shutil.rmtree(prefix)
 
 
 def copy_checkout(target: Path) -> None:

@@ -134,7 +134,7 @@ class Customers:
         except ConnectionRefusedError:
             self._complain(f"{request} was refused", began)
             raise self._failed(f"{request} was refused", began) from None
-        except (ConnectionError, http.client.IncompleteRead):
+        except ConnectionError, http.client.IncompleteRead:
             # A stopping uvicorn closes connections that it has not read.
             raise self._failed(f"{request} lost its connection", began) from None
         if reply.status == 503:

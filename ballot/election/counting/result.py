@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from decimal import Clamped, Context, Decimal, DecimalException, Inexact, Overflow, Underflow
-from typing import Annotated, Literal, TypeAlias, TypeVar
+from typing import Annotated, Literal, TypeAlias
 
 import msgspec
 
@@ -182,9 +182,6 @@ def with_notes(result: Result, *phrases: str) -> Result:
     return msgspec.structs.replace(result, notes=Notes.of(*phrases_of(result.notes), *phrases))
 
 
-AnyResult = TypeVar("AnyResult", bound=Result)
-
-
-def with_phrases(decoded: AnyResult, notes: tuple[str, ...]) -> AnyResult:
+def with_phrases[AnyResult: Result](decoded: AnyResult, notes: tuple[str, ...]) -> AnyResult:
     """Gives a decoded result its phrases back, if these `notes` of the count are its own."""
     return msgspec.structs.replace(decoded, notes=notes) if decoded.notes == notes else decoded

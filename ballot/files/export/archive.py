@@ -50,7 +50,7 @@ def has_election(file: Path) -> bool:
         try:
             with ZipFile(file) as zip:
                 return any(Path(name).name in ("election.json", VOTE) for name in zip.namelist())
-        except (BadZipFile, NotImplementedError, ValueError):
+        except BadZipFile, NotImplementedError, ValueError:
             pass  # a download that was cut off still has its beginning
     return _begins_with(first_bytes(file), (*FILES, VOTE))
 
@@ -89,7 +89,7 @@ def exports_in(folder: Path) -> list[Path]:
         return []
     try:
         format = msgspec.json.decode((folder / VOTE).read_bytes(), type=dict).get("format")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         format = None
     if format != VOTE_FORMAT:
         problem = f"its format is not {VOTE_FORMAT}; upgrade Ballot, or download the file again"

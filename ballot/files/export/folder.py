@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -38,8 +38,6 @@ from ballot.files.expected import ExpectedResult
 from ballot.files.export.ballot_lines import BallotLines, ballot_lines
 from ballot.files.reading import FileError, read_text
 from ballot.i18n.numbers import count
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 FORMAT = "ballot-election/1"
 FORMAT_2 = "ballot-election/2"
@@ -186,9 +184,10 @@ def ballot_file_name(directory: Path) -> str:
 
 def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountInputs:
     """Returns the inputs of the count. By share, reads what members chose. Raises FileError."""
-    inputs = {name: getattr(election, name) for name in CountInputs.__struct_fields__}
+    names = set(CountInputs.__struct_fields__) - {"shares"}
+    inputs = {name: getattr(election, name) for name in names}
     if not election.shares:
-        return CountInputs(**inputs | {"shares": None})
+        return CountInputs(**inputs, shares=None)
     file = directory / MEMBERS
     if not file.is_file():
         raise FileError(
@@ -198,7 +197,7 @@ def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountIn
         )
     members = added_up(BallotLines(file, contest, by_precinct=False).read())
     shares = Shares(members, election.shares.votes, bytes.fromhex(election.shares.salt))
-    return CountInputs(**inputs | {"shares": shares})
+    return CountInputs(**inputs, shares=shares)
 
 
 def save(data: Dataset) -> None:
@@ -266,7 +265,7 @@ def _format(data: Dataset) -> str:
 # --- election.json and result.json -------------------------------------------------------------
 
 
-def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
+def _read_json[S: msgspec.Struct](file: Path, shape: type[S], notes: list[str] | None = None) -> S:
     """Reads a JSON file into a struct."""
     if not file.is_file():
         raise FileError(file, None, "file not found; expected candidates and rules in JSON")
@@ -315,7 +314,9 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     rules, notes = _rules(file, read, election.format)
     most = read.max_choices  # null means no limit; a missing limit is that of the method
     most = (len(read.candidates) or 1) if most is None else most or None
-    contest = m.Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
+    fields = msgspec.structs.asdict(read)
+    fields.update(rules=rules, max_choices=most)
+    contest = m.Contest(**fields)
     roll: m.Roll = "open" if election.eligible is None else "listed"
     definition = m.Definition(election.title, contest, roll=roll)
     if election.codes:

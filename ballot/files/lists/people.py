@@ -363,7 +363,9 @@ def _beside_addresses(
     if not keeps_names and (weighted := belenios_voters(table)):
         cells = (dict(zip((EMAIL, NAME, WEIGHT), voter, strict=True)) for voter in weighted)
         lines = (line for line, _, _ in rows)
-        return People(file, (EMAIL, NAME, WEIGHT), tuple(map(PersonRow, lines, cells)))
+        return People(
+            file, (EMAIL, NAME, WEIGHT), tuple(map(PersonRow, lines, cells, strict=False))
+        )
     of_helios: Sequence[Voter | None] = older_helios_voters(table) or ()
     of_helios = of_helios or [helios_voter(row) for row in table]
     problems, people = Problems(file), list[PersonRow]()

@@ -31,7 +31,7 @@ def hidden_rows(archive: ZipFile, sheet: str, last: int) -> list[int] | None:
         target = next(found["Target"] for _, found in links if found["Id"] == wanted)
         path = posixpath.normpath(posixpath.join("/xl", target)).strip("/")
         return _in_xlsx(archive, parts[path.lower()], last)
-    except (ExpatError, BadZipFile, LookupError, StopIteration, ValueError):
+    except ExpatError, BadZipFile, LookupError, StopIteration, ValueError:
         return None
 
 

@@ -191,7 +191,7 @@ def mail_server(environment: Mapping[str, str]) -> MailServer | None:
     try:
         parts = urlsplit(url)
         port = parts.port or PORTS[parts.scheme]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise OfficeError(URL_HELP) from None
     if not parts.hostname or parts.path.strip("/") or parts.query or parts.fragment:
         raise OfficeError(URL_HELP)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import traceback
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -24,9 +24,6 @@ from otp.replication.messages import START, Entry, verified
 
 TEXT_CHARS_MAX = 200
 """Of texts that the writer can choose, and that pages show."""
-
-
-T = TypeVar("T")
 
 
 class LogCopy(msgspec.Struct, frozen=True):
@@ -102,7 +99,7 @@ class AuditedLog(CountedLog):
             self._audit.add(event)
         except BrokenRule as error:
             raise self._broken(event, error.rule) from None
-        except (ArithmeticError, AssertionError, LookupError, TypeError, ValueError):
+        except ArithmeticError, AssertionError, LookupError, TypeError, ValueError:
             traceback.print_exc()  # an honest writer would have refused the command as `failed`
             raise self._broken(event, "the rules fail on this event") from None
         if self.election.opening is not None:
@@ -113,7 +110,7 @@ class AuditedLog(CountedLog):
         return BrokenLog(broken, self._epoch)
 
 
-async def with_log(copy: LogCopy, job: Callable[..., T], *arguments: Any) -> T:
+async def with_log[T](copy: LogCopy, job: Callable[..., T], *arguments: Any) -> T:
     """Returns `job(log, *arguments)`. No job gets a log in another way, so all logs are audited."""
     log = AuditedLog(copy)
     try:

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.in_job import JobEnded, JobError, JobKind
-from ballot.web.base.jobs import Arguments, CountError, SharedWork
+from ballot.web.base.jobs import CountError, SharedWork
 
 BROKEN_SECONDS = 600.0
 """How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
@@ -36,8 +36,6 @@ PAGE_SECONDS_MAX = 1.5
 AGAIN_SECONDS = 60.0
 """An audit that got no log is repeated about so often, while somebody asks."""
 KEPT_MAX = 1_000
-
-T = TypeVar("T")
 
 
 class LogIsBroken(CountError):
@@ -64,7 +62,7 @@ def broken_text(broken: Broken) -> str:
     )
 
 
-async def run_nearest(
+async def run_nearest[*Arguments, T](
     reader: ClusterReader,
     known: KnownElection,
     job: Callable[[AuditedLog, *Arguments], T],

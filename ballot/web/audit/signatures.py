@@ -165,7 +165,7 @@ def _fits(count: Count, signature: str | UnsetType, text: bytes) -> bool:
     try:
         public = Ed25519PublicKey.from_public_bytes(bytes.fromhex(count.public_key))
         public.verify(bytes.fromhex(signature), text)
-    except (ValueError, InvalidSignature):
+    except ValueError, InvalidSignature:
         return False
     return True
 
@@ -191,7 +191,7 @@ def load_signer(folder: Path, community: str) -> Signer:
         key = load_pem_private_key(file.read_bytes(), password=None)
     except OSError as error:
         raise KeyProblem(f"{file}: {error.strerror}") from None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         key = None
     if not isinstance(key, Ed25519PrivateKey):
         raise KeyProblem(

@@ -13,7 +13,7 @@ names, for forms that number them. One of the type `Form` gets all texts as they
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NewType, TypeAlias, TypeVar
+from typing import Any, NewType, TypeAlias
 from urllib.parse import parse_qs
 
 import msgspec
@@ -26,7 +26,6 @@ from ballot.i18n.numbers import whole_number
 from ballot.office.ballot_size import BALLOT_FIELDS_MAX
 from ballot.web.base.guard import BODY_BYTES_MAX
 
-F = TypeVar("F", bound=msgspec.Struct)
 Form: TypeAlias = Mapping[str, Sequence[str]]
 Texts: TypeAlias = dict[str, str]
 Files: TypeAlias = dict[str, UploadFile]
@@ -69,7 +68,9 @@ async def form_data(request: Request[Any, Any, Any], what: str = "form") -> dict
         raise ClientException(f"This is not a valid {what} for this page.") from None
 
 
-def as_struct(kind: type[F], texts: Form, files: Mapping[str, UploadFile] = {}) -> F:
+def as_struct[F: msgspec.Struct](
+    kind: type[F], texts: Form, files: Mapping[str, UploadFile] = {}
+) -> F:
     """Converts a submitted form to a struct, and ignores unknown fields."""
     return msgspec.convert(values_of(msgspec.structs.fields(kind), texts, files), kind)
 
@@ -94,7 +95,7 @@ def values_of(
     return values
 
 
-async def read_form(request: Request[Any, Any, Any], kind: type[F]) -> F:
+async def read_form[F: msgspec.Struct](request: Request[Any, Any, Any], kind: type[F]) -> F:
     """Returns the form of a request. Raises ClientException.
 
     A file counts only if it has a name: browsers also send a field in which none was chosen.

@@ -23,7 +23,7 @@ from contextvars import ContextVar
 from functools import partial
 from heapq import nlargest
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import otp
 from ballot.client import WAKE_SECONDS_MAX
@@ -47,8 +47,6 @@ LOOK_UP_SECONDS_MAX = 2.0
 NOTED_MAX = 100
 """The most elections outside its path that a request waits for. The next request does the rest."""
 _OFFICE_VOTE_PATH = re.compile(r"/office/+([^/]+)/+([^/]+)")
-
-T = TypeVar("T")
 
 
 class _Request:
@@ -89,7 +87,7 @@ def page_timeout() -> asyncio.Timeout:
     return asyncio.timeout(None if request is None else request.deadline - time.monotonic())
 
 
-async def in_page_time(reader: ClusterReader, keys: Iterable[str], query: Awaitable[T]) -> T:
+async def in_page_time[T](reader: ClusterReader, keys: Iterable[str], query: Awaitable[T]) -> T:
     """Returns the answer to a query about these elections, within the deadline of a fresh read.
 
     Raises TimeoutError. Then the answer is unknown, and the page must not show it as empty.
@@ -216,7 +214,7 @@ class FreshReads:
     async def _read_records(self) -> None:
         try:
             await self._reader.read_records(noticed=False)
-        except (CoordinationError, otp.CallTimeout):
+        except CoordinationError, otp.CallTimeout:
             self._store_answers = False
         except UNANSWERED:  # no node answers: the loop of the reader reports it
             pass

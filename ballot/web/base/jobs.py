@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, TypeVar, TypeVarTuple
+from typing import Any
 
 from litestar.exceptions import ServiceUnavailableException
 
@@ -35,14 +35,12 @@ RUNNING_MAX = 64
 WAITING_MAX = 20
 """The most jobs of one `SharedWork` that may be running or waiting."""
 
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 _threads = ThreadPoolExecutor(RUNNING_MAX, "job")
 """Threads that wait for the results of jobs. A new one starts only when all others are busy."""
 
 
-async def run(
+async def run[*Arguments, T](
     job: Callable[[*Arguments], Coroutine[Any, Any, T] | T],
     *arguments: *Arguments,
     kind: JobKind = "results",
@@ -85,7 +83,7 @@ class CountError(ServiceUnavailableException):
     """A result is not available at the moment; the message says why."""
 
 
-class SharedWork(Generic[T]):
+class SharedWork[T]:
     """Runs a job once for all concurrent callers, and caches the latest results.
 
     At most `at_once` pieces run at the same time. `most` limits the results that are kept, and

@@ -113,7 +113,7 @@ class Stream:
         try:
             size = int.from_bytes(await self._reader.readexactly(_SIZE_BYTES), "big")
             return _decode(await self._reader.readexactly(size))
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return None
 
     def close(self) -> None:

@@ -175,9 +175,9 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
         return ""
     try:
         view = await in_page_time(office.reader, vote.sealed, office.ask(officer, vote))
-    except (Missing, NoOfficer):  # nobody can ask this officer anything
+    except Missing, NoOfficer:  # nobody can ask this officer anything
         return ""
-    except (OfficeError, TimeoutError):
+    except OfficeError, TimeoutError:
         return None
 
     zone = vote.whole.time_zone

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 import msgspec
 
@@ -124,7 +125,7 @@ class Topic:
     def _public(self, question: str, change: Change) -> HistoryChange:
         known = self._reader.known(question)
         zone = known.definition.time_zone if known and known.definition else ""
-        fields = msgspec.structs.asdict(change) | {
+        fields: dict[str, Any] = msgspec.structs.asdict(change) | {
             "election": question,
             "text": sentence(change, zone or ""),
             "at": change.at // 1000,

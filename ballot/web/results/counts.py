@@ -166,7 +166,7 @@ class Counts:
                 lambda: jobs.run(translated_pages, *shown, published.eligible),
                 ANSWER_SECONDS_MAX,
             )
-        except (CountError, JobError, TimeoutError):
+        except CountError, JobError, TimeoutError:
             return published.pages
 
     def winners(self, known: KnownElection) -> tuple[str, ...] | None:

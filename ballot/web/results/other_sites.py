@@ -184,7 +184,7 @@ class OtherSites:
             return await self._differences.get(
                 wanted, lambda: self._compare(definition, own, name, other), PAGE_SECONDS_MAX
             )
-        except (OSError, TimeoutError, ValueError, CountError):
+        except OSError, TimeoutError, ValueError, CountError:
             return say(OTHER_RESULT)
 
     async def _compare(
@@ -236,7 +236,7 @@ async def _count(site: CallAddress, key: str) -> OtherCount | str:
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
             status, body, is_whole = await fetch(site, _path(key))
-    except (OSError, TimeoutError, ValueError):
+    except OSError, TimeoutError, ValueError:
         return NO_ANSWER
     if status != 200:
         return BROKEN if status == LogIsBroken.status_code and b'"broken"' in body else NOT_YET
@@ -244,7 +244,7 @@ async def _count(site: CallAddress, key: str) -> OtherCount | str:
     head, _, result = body.partition(b'"result":')
     try:
         count = msgspec.json.decode(head.rstrip(b", \r\n") + b"}", type=SignedCount)
-    except (msgspec.DecodeError, RecursionError, ValueError):
+    except msgspec.DecodeError, RecursionError, ValueError:
         return NOT_A_RESULT
     digest = sha256(result.strip()[:-1]).hexdigest() if is_whole else None
     return OtherCount(count.key, count.status, count.count, count.basis, count.restores, digest)

@@ -363,7 +363,7 @@ class Opener:
             try:
                 content = SUITE.decrypt(step.private, letter, info=_about_letter(key, name, step))
                 private = load_key(self._file.first(key, "key", lambda: content))
-            except (InvalidTag, ValueError):
+            except InvalidTag, ValueError:
                 raise MessageError(f"{first} has sent a key that cannot be used") from None
             if public_part(private) != step.public:
                 raise MessageError(f"{first} has sent a key that does not match its public key")

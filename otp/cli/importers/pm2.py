@@ -247,7 +247,7 @@ class _App:
     def _number(self, key: str, default: int = 0) -> int:
         try:
             return int(self._app.get(key, default))
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             self._warn(f"{key} is {self._app[key]!r}, which is not a number: ignored")
             return default
 

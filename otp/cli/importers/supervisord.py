@@ -297,7 +297,7 @@ class _SupervisordImport:
         text = self._parser.get(section, key, fallback=default)
         try:
             return text % known
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             self._warn(section, f"{key} contains an unknown expansion; not expanded")
             return text
 
@@ -314,7 +314,7 @@ class _SupervisordImport:
         except KeyError as error:
             name = str(error.args[0]).removeprefix("ENV_")
             self._warn(section, f"{key}: {name} is not set in this shell; using {default}")
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             self._warn(section, f"{key} contains an unknown expansion; using {default}")
         return default
 

@@ -107,7 +107,7 @@ class Relay:
     def _accept(self) -> None:
         try:
             sock, _ = self._listener.accept()
-        except (BlockingIOError, ConnectionError):  # another relay has it, or it has left
+        except BlockingIOError, ConnectionError:  # another relay has it, or it has left
             return
         except OSError as error:
             self._log(f"cannot accept a client: {error.strerror}; trying again")

@@ -95,7 +95,7 @@ class Top:
                         self._updates.put(sample(control, sampler))
                         time.sleep(SAMPLE_SECONDS_MIN)
                         control.report(time.monotonic() + SAMPLE_SECONDS - SAMPLE_SECONDS_MIN)
-            except (EOFError, Disconnected, NotRunning):
+            except EOFError, Disconnected, NotRunning:
                 self._updates.put(NodeSnapshot(time.time(), problem=NODE_EXITED))
             except (OtpError, OSError) as error:
                 self._updates.put(NodeSnapshot(time.time(), problem=str(error)))

@@ -40,7 +40,7 @@ def _group_spec(control: ControlConnection, target: Selection) -> object:
         return control.ask(
             GetChildSpec(target.id), to=target.supervisor, timeout=ANSWER_SECONDS_MAX
         )
-    except (NoProcess, SupervisorError):  # it has stopped meanwhile
+    except NoProcess, SupervisorError:  # it has stopped meanwhile
         return None
 
 

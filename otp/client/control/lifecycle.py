@@ -412,7 +412,7 @@ class Lifecycle:
             return cast(ChildInfo, reply)
         except NoProcess as error:
             raise OtpError(f"the supervisor of {path} is not running; start it first") from error
-        except (Disconnected, SupervisorError, Undecodable):
+        except Disconnected, SupervisorError, Undecodable:
             raise
         except OtpError as error:
             text = f"{path}: not finished after {self._seconds:g} s; the node continues"

@@ -94,7 +94,7 @@ def _stack_of(row: ProcessInfo, pid: int) -> WorkerStack:
                 text = _ask(pid, fd)
         # The worker of another user must not control this terminal.
         return WorkerStack(row, pid, _CONTROL_CHARACTER.sub("?", text))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         problem = "it has just exited; try again"
     except PermissionError:
         problem = f"no access to /proc/{pid}/fd; run this command as root, with CAP_SYS_PTRACE"
@@ -209,7 +209,7 @@ def _ask(pid: int, fd: int) -> str:
                 parts.append(f"Thread {thread} {ORDER}\n{lines}")
         except OtpError as error:
             parts.append(f"Thread {thread} is not shown: {error}.\n")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
     if len(others) > THREADS_MAX:
         parts.append(f"{len(others) - THREADS_MAX} more threads are not shown.\n")

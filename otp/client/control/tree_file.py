@@ -112,5 +112,5 @@ def differs(declared: Declared, tree: Supervisor) -> bool:
         new = as_known(declared, new, True, False)
         new = spelled_like(old, align(old, merged(old, new, with_code)), declared.folder)
         return bool(plan(old, marked_like(declared, new)))
-    except (OtpError, ValueError):  # such as an unknown user, or another root: `otp diff` says so
+    except OtpError, ValueError:  # such as an unknown user, or another root: `otp diff` says so
         return True

@@ -42,7 +42,7 @@ def read(file: str) -> list[LiteralTree]:
         with open(regular(descriptor, file), "rb") as stream:
             text = stream.read(yaml_nodes.FILE_BYTES_MAX + 1).decode()
         roots = [reader.read(document, file) for document in yaml_nodes.parse(text, file)]
-    except (OSError, ValueError, SpecError):
+    except OSError, ValueError, SpecError:
         return []
 
     trees = []

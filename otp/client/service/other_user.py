@@ -7,14 +7,12 @@ import pwd
 import sys
 from collections.abc import Callable
 from types import ModuleType
-from typing import TypeVar
 
 import msgspec
 
 from otp.core.errors import OtpError
 from otp.core.system.linux import create_memory_file
 
-T = TypeVar("T")
 _ACCESS_ERRORS = (
     "Permission denied",
     "PermissionError",
@@ -55,7 +53,7 @@ def access_problem(import_error: str) -> str | None:
     return None
 
 
-def call_as(account: pwd.struct_passwd, function: Callable[[], T], kind: type[T]) -> T:
+def call_as[T](account: pwd.struct_passwd, function: Callable[[], T], kind: type[T]) -> T:
     """Calls a function as this user, in a fork unless it is the current one.
 
     Raises OtpError if the fork fails in any way. The result is not pickled, since root must not

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Callable, Collection
-from typing import TypeVar
 
 import msgspec
 
@@ -40,10 +39,8 @@ _LATER_CLUSTER_FIELDS = ("discover", "kubernetes")
 _NO_CLUSTER = "null"
 _NO_ALERTS = "None"
 
-S = TypeVar("S", bound=msgspec.Struct)
 
-
-def with_paths(options: S, convert: Callable[[str], str]) -> S:
+def with_paths[S: msgspec.Struct](options: S, convert: Callable[[str], str]) -> S:
     """Returns the options with converted paths. As loaded, they depend on the current folder."""
     changed = {}
     for name, fields in _FIXED_PATHS.items():

@@ -53,7 +53,7 @@ def timeout_text(run_dir: str, seconds: float, *, is_from_flag: bool) -> str:
     try:
         with closing(ControlConnection.of(run_dir)) as control:
             rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
-    except (OtpError, OSError):
+    except OtpError, OSError:
         return f"{text}, and the node does not answer"
     late = [row for row in rows if row.state in ("starting", "unready", "restarting")]
     if late:

@@ -42,7 +42,7 @@ def updated(plain: Any, annotation: Any) -> Any:
     """Returns decoded msgpack with these Structs in their current encoding."""
     try:
         info = _type_info(annotation)
-    except (TypeError, NameError):  # no earlier version could save it
+    except TypeError, NameError:  # no earlier version could save it
         return plain
     return _updated(plain, info)
 
@@ -68,7 +68,7 @@ def _updated(plain: Any, info: types.Type | None) -> Any:
         case types.DictType(value_type=inner), dict():
             return {key: _updated(item, inner) for key, item in plain.items()}
         case types.TupleType(item_types=members), list():
-            return [*map(_updated, plain, members), *plain[len(members) :]]
+            return [*map(_updated, plain, members, strict=False), *plain[len(members) :]]
         case types.StructType(fields=fields) | types.NamedTupleType(fields=fields), list():
             start = int(getattr(info, "tag", None) is not None)
             by_index = {index: field.type for index, field in enumerate(fields, start)}

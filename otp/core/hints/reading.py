@@ -1,4 +1,4 @@
-"""Reads hints that Python evaluates lazily: aliases since 3.12, and annotations since 3.14.
+"""Reads hints that Python evaluates lazily: aliases and annotations.
 
 They may use names that are defined later, or that only type checkers import.
 """
@@ -6,20 +6,15 @@ They may use names that are defined later, or that only type checkers import.
 from __future__ import annotations
 
 import inspect
-import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable
 from typing import Any
-
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-_ALIAS = getattr(typing, "TypeAliasType", None)
 
 
 def is_alias(hint: Any) -> bool:
     """Whether a hint comes from a `type` statement."""
-    return type(hint) is _ALIAS
+    return type(hint) is typing.TypeAliasType
 
 
 def without_alias(hint: Any) -> Any:
@@ -43,24 +38,18 @@ def without_alias(hint: Any) -> Any:
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Returns a signature, also if its annotations have unknown names."""
-    if sys.version_info >= (3, 14):
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
-        )
-    else:
-        return inspect.signature(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(
+        function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+    )
 
 
 def annotations_of(owner: Any) -> dict[str, Any]:
     """Returns the annotations of a class or function. Unknown names stay forward references."""
-    if sys.version_info >= (3, 14):
-        found = inspect.get_annotations(owner, format=Format.FORWARDREF)
-        return {
-            name: hint.evaluate(format=Format.STRING) if has_scope(hint) else hint
-            for name, hint in found.items()
-        }
-    else:
-        return inspect.get_annotations(owner)
+    found = inspect.get_annotations(owner, format=Format.FORWARDREF)
+    return {
+        name: hint.evaluate(format=Format.STRING) if has_scope(hint) else hint
+        for name, hint in found.items()
+    }
 
 
 def has_scope(hint: Any) -> bool:

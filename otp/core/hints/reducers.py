@@ -1,4 +1,4 @@
-"""Pickles by value the hints of Python 3.12 and later, which pickle knows only by name.
+"""Pickles by value the hints that pickle knows only by name.
 
 An alias or a bound may refer to itself, so it must exist before its content does. The constructors
 cannot do that. A `type` statement can: it reads its variables only when it is evaluated.
@@ -10,6 +10,7 @@ import functools
 import operator
 import sys
 import typing
+from annotationlib import Format, call_annotate_function
 from types import FunctionType
 from typing import Any, ParamSpec, TypeVar, TypeVarTuple
 
@@ -17,12 +18,8 @@ from cloudpickle.cloudpickle import _get_or_create_tracker_id, _lookup_class_or_
 
 from otp.core.hints.reading import has_scope, is_alias
 
-if sys.version_info >= (3, 14):
-    from annotationlib import Format, call_annotate_function
-
 _STARS: dict[type, str] = {TypeVar: "", TypeVarTuple: "*", ParamSpec: "**"}
 _OPTIONS = ("bound", "covariant", "contravariant", "infer_variance", "default")
-_HAS_TYPE_STATEMENT = sys.version_info >= (3, 12)
 
 
 class HintReducer:
@@ -34,8 +31,6 @@ class HintReducer:
 
     def reduce(self, obj: Any) -> tuple[Any, ...] | None:
         """Returns what `__reduce__` would, or None if the object needs no help."""
-        if not _HAS_TYPE_STATEMENT:
-            return None
         kind = type(obj)
         if kind is typing.ParamSpecArgs or kind is typing.ParamSpecKwargs:
             return kind, (obj.__origin__,)
@@ -45,16 +40,14 @@ class HintReducer:
             if (alias := self._aliases.get(obj)) is not None:
                 return _parameter_of, (alias, alias.__type_params__.index(obj))
             return _reduce_parameter(obj)
-        if sys.version_info >= (3, 14):
-            # Both hold whole namespaces, with caches and other values that cannot be pickled.
-            if kind is typing.ForwardRef and has_scope(obj):
-                try:
-                    return operator.getitem, ([obj.evaluate()], 0)
-                except Exception:  # an annotation can be any expression
-                    return kind, (obj.evaluate(format=Format.STRING),)
-            if kind is FunctionType and _annotates_method(obj):
-                found = call_annotate_function(obj, Format.FORWARDREF)
-                return functools.partial, (_annotate, found)
+        if kind is typing.ForwardRef and has_scope(obj):
+            try:
+                return operator.getitem, ([obj.evaluate()], 0)
+            except Exception:  # an annotation can be any expression
+                return kind, (obj.evaluate(format=Format.STRING),)
+        if kind is FunctionType and _annotates_method(obj):
+            found = call_annotate_function(obj, Format.FORWARDREF)
+            return functools.partial, (_annotate, found)
         return None
 
     def _reduce_alias(self, alias: Any) -> tuple[Any, ...]:

@@ -17,12 +17,10 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 Recover = Callable[[str], object]
 """Limits the damage of an exception. It gets the problem, in words for the user."""
 
@@ -58,7 +56,7 @@ class Mistake(Exception):
     """Stands for an exception that has been recorded: see `converted`."""
 
 
-def critical(function: F) -> F:
+def critical[F: Callable[..., Any]](function: F) -> F:
     """Makes each exception of a function end the node, whoever has called it."""
 
     @wraps(function)
@@ -151,6 +149,6 @@ class _Calls:
         return value
 
 
-def contained_calls(feature: T, recover: Recover = skip) -> T:
+def contained_calls[T](feature: T, recover: Recover = skip) -> T:
     """Returns a view of an object, in which each method is `Contained`. Assign nothing to it."""
     return cast(T, _Calls(feature, recover))

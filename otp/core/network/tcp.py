@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from http.client import HTTPConnection
@@ -28,7 +28,6 @@ _NO_ROUTE: Final = (errno.ENETUNREACH, errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 Address = tuple[Any, ...]
 """A numeric address and a port, as `socket.connect` takes them."""
-Http = TypeVar("Http", bound="HTTPConnection")
 
 
 class Connected(NamedTuple):
@@ -204,7 +203,7 @@ class Connecting:
             self._done(result)
 
 
-def by_any_address(connection: Http) -> Http:
+def by_any_address[Http: "HTTPConnection"](connection: Http) -> Http:
     """Makes a connection of `http.client` use `connect`. It must have a timeout."""
 
     def create_connection(address: Address, seconds: float, *_: object) -> socket.socket:

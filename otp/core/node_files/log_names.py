@@ -65,7 +65,7 @@ def read_link(folder: str, name: str) -> LogLink | None:
         owner, is_root = status.st_uid, os.geteuid() == safe_paths.ROOT
         if is_root and owner != safe_paths.ROOT and os.stat(file).st_uid != owner:
             return None
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
     is_foreign = is_root and (owner != safe_paths.ROOT or status.st_mode & 0o022)
     user = safe_paths.ROOT if is_foreign else link.user

@@ -86,7 +86,7 @@ def read(run_dir: str) -> Marker | None:
             if not content.strip(b"\0") and stat.S_ISREG(os.fstat(fd).st_mode):
                 return Marker(name="")  # a power cut came before its content was on the disk
             return _decode(content)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -56,7 +56,7 @@ def lazy_submodules(values: Iterable[Any], names: Collection[str]) -> list[str]:
         elif type(value) is types.ModuleType:
             packages.setdefault(vars(value).get("__name__", ""), False)
 
-    waiting = [*sys.lazy_modules]  # type: ignore[attr-defined]
+    waiting = [*sys.lazy_modules]
     return sorted(
         {
             module

@@ -29,7 +29,7 @@ def dump_plain(value: Any, file: IO[bytes], variables: Sequence[Any]) -> bool:
     pickler = _PlainPickler(file, 5)
     try:
         pickler.dump(value)
-    except (pickle.PicklingError, RuntimeError):  # also if it is too deep, or a thread changes it
+    except pickle.PicklingError, RuntimeError:  # also if it is too deep, or a thread changes it
         return False
     # The pickler's memo refers to each container that was pickled, but reading it would take as
     # long as the dump. So clear it: a variable that loses a reference was part of the value.

@@ -28,7 +28,7 @@ def file_system_of(path: str, mounts: str | None = None) -> str:
     """
     try:
         text = os.fsdecode(Path("/proc/self/mounts").read_bytes()) if mounts is None else mounts
-    except (FileNotFoundError, PermissionError):  # another system, or a sandbox
+    except FileNotFoundError, PermissionError:  # another system, or a sandbox
         return ""
     inside = Path(os.path.realpath(path))
     depth, kind = 0, ""

@@ -59,7 +59,7 @@ class SpareDescriptor:
         try:
             while True:
                 os.close(self._fds.pop())
-        except (IndexError, OSError):
+        except IndexError, OSError:
             return
 
 

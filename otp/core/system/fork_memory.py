@@ -40,7 +40,7 @@ def _usage(pid: int) -> _Usage | None:
     try:
         with open(f"/proc/{pid}/smaps", "rb") as smaps:
             regions = _REGION.findall(smaps.read())
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
     if not regions:
         return None

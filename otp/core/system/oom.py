@@ -60,5 +60,5 @@ def _count(file: str) -> int | None:
         finally:
             os.close(fd)
         return int(words[words.index(b"oom_kill") + 1])
-    except (OSError, LookupError, ValueError):
+    except OSError, LookupError, ValueError:
         return None

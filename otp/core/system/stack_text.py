@@ -26,7 +26,7 @@ first_hidden: FrameType | None = None
 
 def describe(interrupted: FrameType | None) -> str:
     """Returns all stacks. `interrupted` is the frame that the signal handler was given."""
-    others = _current_frames()
+    others = sys._current_frames()
     del others[_thread.get_ident()]
     known = getattr(sys.modules.get("threading"), "_active", {})  # `enumerate` takes a lock
     threads = [("Main thread", [*_callers(interrupted)])]
@@ -38,17 +38,6 @@ def describe(interrupted: FrameType | None) -> str:
     except Exception as error:  # asyncio is half imported, or a library has its own kind of task
         parts.append(f"The asyncio tasks cannot be shown: {error!r}\n")
     return "".join(parts)
-
-
-def _current_frames() -> dict[int, FrameType]:
-    """A garbage collection inside `sys._current_frames` can deadlock Python 3.11."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        return sys._current_frames()
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def _callers(frame: FrameType | None) -> Iterator[FrameType]:

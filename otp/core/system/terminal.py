@@ -20,7 +20,7 @@ def columns_of(stream: TextIO) -> int:
     """Returns the width of the terminal behind a stream, or 0 if it is unknown."""
     try:
         return os.get_terminal_size(stream.fileno()).columns
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

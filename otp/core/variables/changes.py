@@ -113,7 +113,7 @@ class Parts:
 
     def matches(self, value: Any) -> bool:
         now = _parts_of(value)
-        return len(now) == len(self.parts) and all(map(operator.is_, now, self.parts))
+        return len(now) == len(self.parts) and all(map(operator.is_, now, self.parts, strict=False))
 
 
 def _parts_of(value: Any) -> list[Any]:
@@ -197,7 +197,7 @@ def is_small(program: Program, value: Any) -> bool:
         return True
     try:
         _HashingPickler(_HashingFile(SMALL_BYTES_MAX), program, is_careful=True).dump(value)
-    except (_TooLarge, Exception):  # pickling runs user code
+    except _TooLarge, Exception:  # pickling runs user code
         return False
     return True
 

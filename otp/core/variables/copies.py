@@ -108,5 +108,5 @@ class CopyCheck:
         """False if this process has assigned or deleted the variable, as an initializer may."""
         try:
             return self._program.find(path) is self._known[path].variables[0]
-        except (AttributeError, TypeError):
+        except AttributeError, TypeError:
             return False

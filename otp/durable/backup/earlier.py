@@ -62,7 +62,7 @@ def contents_of(path: str | Path) -> Contents:
                 return Contents(children)
     except FileNotFoundError:
         return Contents()
-    except (BadZipFile, OSError, ValueError, NotImplementedError):
+    except BadZipFile, OSError, ValueError, NotImplementedError:
         return Contents(is_readable=False)
 
 

@@ -77,7 +77,7 @@ def _layout(folder: Path) -> Layout:
             problem = f"{folder} has format {format}, but this version of otp reads {FORMAT}"
             raise OtpError(f"{problem}; use the version that wrote it, or a later one")
         return msgspec.json.decode(text, type=Layout)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise OtpError(
             f"{folder} has no {LAYOUT_FILE}; specify the `dir` of a durable child"
         ) from None

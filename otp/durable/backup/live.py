@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from otp.client.keys import CountShards, ListStates
 from otp.core.errors import CallTimeout, NotRunning, OtpError, Undecodable
@@ -14,8 +14,6 @@ from otp.durable.missing.messages import is_no_data
 from otp.durable.requests import ListFailed, ReadSnapshot, ResumeShard, TakeSnapshot, why_refused
 from otp.durable.rows import UserRow
 from otp.durable.state.snapshots import pause_seconds
-
-T = TypeVar("T")
 
 ATTEMPTS_MAX = 5
 RETRY_SECONDS = 1.0
@@ -46,12 +44,12 @@ class ShardId(NamedTuple):
         return f"{self.child}/{FRONT}"
 
 
-def with_attempts(attempt: Callable[[], T]) -> T:
+def with_attempts[T](attempt: Callable[[], T]) -> T:
     """Repeats a reading that a crash or a slow method has spoiled. Raises OtpError."""
     for _ in range(ATTEMPTS_MAX - 1):
         try:
             return attempt()
-        except (Hopeless, NotRunning):
+        except Hopeless, NotRunning:
             raise
         except OtpError:
             time.sleep(RETRY_SECONDS)

@@ -151,7 +151,7 @@ class DataGuard:
         request = SeeData(self._server.path, "", None)
         try:
             return bool(self._server.call(NODE, request, timeout=NODE_SECONDS))
-        except (Undecodable, ValueError):  # an older node: `compare` holds the folder
+        except Undecodable, ValueError:  # an older node: `compare` holds the folder
             return False
 
     def _publish(self, status: DataStatus) -> None:

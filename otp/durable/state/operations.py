@@ -127,13 +127,13 @@ def pending_timers(table: Table, key: str) -> list[q.PendingTimer]:
 def _method_and_arguments(call: Later) -> tuple[str, str]:
     try:
         fields = _decode_call(call.body)
-    except (ValueError, RecursionError):  # a request that is encoded as an array
+    except ValueError, RecursionError:  # a request that is encoded as an array
         return "", ""
     method = str(fields.pop("type", ""))
     own = {name: value for name, value in fields.items() if not name.startswith("otp.")}
     try:
         text = msgspec.json.encode(own, enc_hook=lambda _: "...").decode()
-    except (TypeError, RecursionError):  # JSON has no such keys
+    except TypeError, RecursionError:  # JSON has no such keys
         text = ""
     return method, text[:ARGUMENTS_CHARS_MAX]
 

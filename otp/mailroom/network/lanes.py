@@ -151,7 +151,7 @@ class OutgoingLane:
                 tls=tls,
                 done=self._connected,
             )
-        except (OSError, ValueError, OverflowError):
+        except OSError, ValueError, OverflowError:
             self._node_down()
         else:
             self._outgoing.start()
@@ -183,7 +183,7 @@ class OutgoingLane:
     def _attempt(self, step: Callable[[], object]) -> None:
         try:
             step()
-        except (EOFError, ProtocolError, ValueError, RecursionError):
+        except EOFError, ProtocolError, ValueError, RecursionError:
             self._node_down()
 
     def _finish(self, result: FrameSocket | Failure, pid: str = "") -> None:

@@ -121,7 +121,7 @@ def _parse_hello(frame: bytes) -> tuple[str, str]:
     """Returns the name of the other node, and our pid there. Both are empty for other frames."""
     try:
         envelope = decode_envelope(frame)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "", ""
     is_hello = envelope.kind == HELLO and is_id(envelope.frm)
     return (envelope.frm, envelope.to) if is_hello else ("", "")
@@ -436,7 +436,7 @@ class Peer:
                 tls=self._tls,
                 done=self._outgoing_done,
             )
-        except (OSError, ValueError, OverflowError):
+        except OSError, ValueError, OverflowError:
             return False
         self._outgoing.start()
         return True

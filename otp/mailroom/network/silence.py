@@ -48,7 +48,7 @@ def traffic_of(sock: socket.socket) -> Traffic:
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         unacknowledged, data_ms, ack_ms, round_trip_us = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return Traffic(0.0, 0.0, 0)
     return Traffic(min(data_ms, ack_ms) / 1e3, round_trip_us / 1e6, unacknowledged)
 

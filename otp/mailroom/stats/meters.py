@@ -52,7 +52,7 @@ def _cause_of(error: Envelope, worker: Endpoint) -> Cause | None:
     """Returns why a worker did not serve a call, or None if the error is its proper answer."""
     try:
         failure = decode_failure(error.body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if failure.kind == "noproc":  # the caller has asked for something that does not exist
         return None

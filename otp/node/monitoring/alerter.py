@@ -149,7 +149,7 @@ class Alerter:
         assert self._socket is not None
         try:
             result = _decode(self._socket.recv(MESSAGE_BYTES_MAX))
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             self._lost("has exited")
             return
         self._expect_round()

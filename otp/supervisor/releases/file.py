@@ -35,7 +35,7 @@ class ReleaseFile:
         """Returns the saved history, or None if there is no file. Raises Unusable."""
         try:
             return remembered.decode(self.read(), self.link, self.target())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except OSError as error:
             raise Unusable(f"{self.path} cannot be read: {error.strerror}") from None

@@ -1,14 +1,9 @@
 """The command works with PYTHON_LAZY_IMPORTS=all."""
 
-import sys
-
-import pytest
-
 from tests.ballot.cli.test_count import VOTES
 from tests.otp.programs import run_python
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
 def test_it_counts_when_all_imports_are_lazy(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")
     (tmp_path / "votes.csv").write_text(VOTES)

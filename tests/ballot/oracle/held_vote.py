@@ -69,7 +69,7 @@ class HeldVote(secret.Vote):
         self.sealed = sealed
         entries = self._hashes(*roll)
         if sealed.by_share:
-            entries = map(m.with_share, entries, self._shares(roll))
+            entries = map(m.with_share, entries, self._shares(roll), strict=False)
         paper = m.Paper(KEY, (KEY,), len(roll), m.roll_hash(entries))
         self.sealed = replace(sealed, paper=paper, officers=(m.Officer("Ann", bytes(16)),))
         self.state = Election()

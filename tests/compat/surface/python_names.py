@@ -117,7 +117,7 @@ def _callable(name: Name, function: typing.Callable, kind: str) -> Surface:
     }
     try:
         signature = inspect.signature(function)
-    except (TypeError, ValueError):  # such as an exception with the built-in constructor
+    except TypeError, ValueError:  # such as an exception with the built-in constructor
         return found
     found[name] |= _hint(signature.return_annotation)
     parameters = [p for p in signature.parameters.values() if p.name not in ("self", "cls")]

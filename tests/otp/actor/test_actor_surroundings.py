@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 from fractions import Fraction
 
 import pytest
@@ -160,7 +159,6 @@ def test_an_actor_in_a_script_uses_the_classes_of_the_script(tmp_path):
     assert done.stdout == 'no more for 3\n{"cents":10}\n'
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
 def test_annotations_may_name_a_class_that_only_type_checkers_import(one):
     from tests.otp.actor.lazy_annotations import Halver
 

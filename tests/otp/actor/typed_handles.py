@@ -60,11 +60,11 @@ class Model(otp.Actor):
             yield word
 
     @otp.method
-    def numbers(self) -> Generator[int, None, None]:
+    def numbers(self) -> Generator[int]:
         yield 1
 
     @otp.method
-    async def orders(self) -> AsyncGenerator[Order, None]:
+    async def orders(self) -> AsyncGenerator[Order]:
         yield Order(1)
 
     @otp.method

@@ -125,7 +125,7 @@ def test_calls_fail_when_the_mailroom_exits_and_the_next_one_reconnects(
                 try:
                     assert await node.call("counter", Add(1)) >= 11
                     return
-                except (otp.Disconnected, otp.NotRunning):
+                except otp.Disconnected, otp.NotRunning:
                     continue  # bounded by the timeout around all
 
     run(work)

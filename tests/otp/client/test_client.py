@@ -82,7 +82,7 @@ class FakeMailroom:
             wait([frames])
             try:
                 arrived = frames.receive()
-            except (EOFError, OSError, ValueError):
+            except EOFError, OSError, ValueError:
                 frames.close()
                 return
             for frame in arrived:

@@ -83,7 +83,7 @@ class Log:
                 assert not has_damaged_pages(store.path)
                 added = grow(store, *([bytes(size)] for size in (60, 3000, 60, 9000) * 3))
                 begin_after(store, self.state.last)
-        except (StoreCorrupt, WrongCopy):
+        except StoreCorrupt, WrongCopy:
             return "refilled"
         with closing(Store(self.folder, key=KEY)) as again:
             assert (list(again.scan()), again.state()) == (added, store.state())

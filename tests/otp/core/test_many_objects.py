@@ -9,7 +9,6 @@ import importlib
 import io
 import pickle
 import random
-import sys
 from collections import ChainMap
 from datetime import date
 from decimal import Decimal
@@ -109,8 +108,7 @@ PAIRS = {
     "generic alias": lambda: [list[int], list["Order"]],
     "proxy": lambda: [Proxy(1), Proxy(ForwardRef("Order"))],
 }
-if sys.version_info >= (3, 12):
-    PAIRS["type parameter"] = lambda: [P, ParamSpec("Local")]
+PAIRS["type parameter"] = lambda: [P, ParamSpec("Local")]
 
 
 @pytest.mark.parametrize("name", PAIRS)

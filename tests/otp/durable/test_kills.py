@@ -59,7 +59,7 @@ class Bank:
                 getattr(self.nodes.ref(node, key, request_id=request_id), method)(*arguments)
             except NoMoney:
                 return "refused"
-            except (KeyError, otp.ServerDown, otp.Disconnected, otp.NotRunning, otp.NoProcess):
+            except KeyError, otp.ServerDown, otp.Disconnected, otp.NotRunning, otp.NoProcess:
                 eventually(
                     lambda: self.nodes.running[node].get_state("accounts/front"),
                     within=WAIT_SECONDS,

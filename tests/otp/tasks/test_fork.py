@@ -1,6 +1,5 @@
 """`fork=True`: when an executor forks, what workers inherit, and what stays with the program."""
 
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -284,7 +283,6 @@ def test_a_program_with_gevent_is_refused(run):
     assert "pass fork=False" in run(script, code=1, is_quiet=False).stderr
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="older versions never raise this warning")
 def test_the_warning_about_threads_leaves_no_process_if_it_is_an_error(run):
     script = """
         threading.Thread(target=hang, daemon=True).start()

@@ -1,7 +1,5 @@
 """What sending by value must not get wrong in silence, in executors, tasks and actors alike."""
 
-import sys
-
 import pytest
 
 from tests.otp.programs import run_python, write
@@ -295,7 +293,6 @@ def test_a_change_to_a_shared_object_fails_every_kind_of_call(tmp_path):
     run(tmp_path, CHANGED_COPIES)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
 def test_lazy_imports_work_and_stay_lazy(tmp_path):
     (tmp_path / "shop").mkdir()
     write(tmp_path, noisy_py="raise SystemExit('noisy was imported')")
@@ -305,7 +302,6 @@ def test_lazy_imports_work_and_stay_lazy(tmp_path):
     run(tmp_path, EVERYWHERE + LAZY)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs Python 3.15")
 def test_all_imports_can_be_lazy(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")
     program = """

@@ -129,10 +129,6 @@ with otp.Executor(1) as executor:
 """
 
 
-def since(minor):
-    return pytest.mark.skipif(sys.version_info < (3, minor), reason=f"needs Python 3.{minor}")
-
-
 def run(folder, body, place):
     local = f"{HEAD}def main():{textwrap.indent(body, '    ')}"
     scripts = {
@@ -155,9 +151,9 @@ def run(folder, body, place):
     "example",
     [
         pytest.param(CACHED, id="cached"),
-        pytest.param(ALIASES, id="aliases", marks=since(12)),
-        pytest.param(DEFAULTS, id="defaults", marks=since(13)),
-        pytest.param(LAZY, id="lazy", marks=since(14)),
+        pytest.param(ALIASES, id="aliases"),
+        pytest.param(DEFAULTS, id="defaults"),
+        pytest.param(LAZY, id="lazy"),
     ],
 )
 def test_hints_reach_actors_durable_actors_and_executors(tmp_path, example, place):
@@ -182,7 +178,6 @@ with otp.start(otp.Supervisor("root", children=[child])) as node:
 """
 
 
-@since(14)
 @pytest.mark.long
 def test_a_server_may_have_aliases_for_requests_and_unknown_names_in_its_constructor(tmp_path):
     run(tmp_path, SERVER, "script")
@@ -199,7 +194,6 @@ with otp.start(otp.Supervisor("root", children=[otp.ChildSpec("table", Table)]))
 """
 
 
-@since(12)
 @pytest.mark.long
 def test_an_alias_of_an_iterator_makes_a_stream(tmp_path):
     run(tmp_path, STREAM, "script")

@@ -80,7 +80,7 @@ class Customer(BaseModel, extra="allow", use_enum_values=True):
     seen: pydantic.AwareDatetime | None = None
     homes: list[Address] = []
     pets: list[Annotated[Cat | Dog, Field(discriminator="kind")]] = []
-    friend: "Customer | Address | str | None" = None
+    friend: Customer | Address | str | None = None
     _visits: int = 0
 
 
@@ -110,7 +110,7 @@ class Tag(BaseModel, frozen=True):
 
 class Copied(msgspec.Struct, tag=True, rename="camel"):
     to_file: Path
-    parts: "list[Copied | Planned]" = []
+    parts: list[Copied | Planned] = []
 
 
 class Planned(msgspec.Struct, tag=True):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-
 import otp
 from otp.testing import Start
 from tests.otp.zygote.idle_worker import IdleWorker, Libraries
@@ -22,10 +20,9 @@ An import here costs memory in every worker and time in every restart: `logging`
 `threading` also run code in each new process. If the test below fails, import the new module inside
 the function that needs it. Add it to this list only if every worker needs it.
 """
-if sys.version_info >= (3, 14):  # its ctypes, inspect and traceback import them
-    LIBRARIES += " annotationlib codeop copy dataclasses sysconfig threading"
-if sys.version_info >= (3, 15):  # its traceback imports pathlib, which imports the others
-    LIBRARIES += " fcntl grp ntpath pathlib pwd"
+# ctypes, inspect and traceback import these.
+LIBRARIES += " annotationlib codeop copy dataclasses sysconfig threading"
+LIBRARIES += " fcntl grp ntpath pathlib pwd"
 
 
 def test_an_idle_worker_has_loaded_only_the_libraries_of_the_list(otp_start: Start) -> None:

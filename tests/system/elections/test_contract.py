@@ -106,7 +106,9 @@ def test_a_vote_gets_the_same_answers(cluster: AnyCluster, nodes: str) -> None:
         result = (await site.outcome(KEY, count=True)).result
         assert (result.winners, result.ballots) == (("b",), 1)
         log = await site.log_part(KEY, members[1], 0)
-        assert log.end and all(map(verified, log.entries, (START, *(e.id for e in log.entries))))
+        assert log.end and all(
+            map(verified, log.entries, (START, *(e.id for e in log.entries)), strict=False)
+        )
         kinds = [event.kind for entry in log.entries for _, event in decode_events(entry)]
         assert kinds == [
             *("election_created", "voters_added", "action_requested", "election_opened"),

@@ -37,7 +37,7 @@ def serve(connection: Connection, body: bytes) -> None:
     while True:
         try:
             envelope = decode_envelope(connection.recv_bytes())
-        except (EOFError, OSError):
+        except EOFError, OSError:
             return
         if envelope.kind == LANE:
             connection.send_bytes(encode(Envelope(HELLO, envelope.frm, OWN_PID)))

@@ -48,7 +48,7 @@ class Disk:
             _run("mkfs.ext4", "-q", "-b", "4096", self._image)
             try:
                 self._mount()
-            except (subprocess.CalledProcessError, FileNotFoundError):
+            except subprocess.CalledProcessError, FileNotFoundError:
                 pytest.skip("needs a loop device, and the permission to mount it")
             yield self
         finally:

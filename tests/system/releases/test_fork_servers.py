@@ -70,7 +70,7 @@ def spares(project: Project) -> list[psutil.Process]:
         # An adopted spare has a session of its own.
         leaders = [one for one in others if os.getsid(one.pid) == one.pid]
         return [one for one in leaders if "otp.zygote.fork_server" in one.cmdline()]
-    except (psutil.Error, ProcessLookupError):
+    except psutil.Error, ProcessLookupError:
         return []
 
 

@@ -58,7 +58,7 @@ PYPROJECT = """
 [project]
 name = "shop"
 version = "1"
-requires-python = ">=3.11"
+requires-python = ">=3.15"
 dependencies = ["library"]
 
 [tool.uv.sources]

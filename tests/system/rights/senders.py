@@ -54,7 +54,7 @@ class Sender(otp.GenServer):
                 self.lane(send.to, timeout=SECONDS).call(request, timeout=SECONDS)
             else:
                 self.call(send.to, request, timeout=SECONDS)
-        except (otp.CallTimeout, otp.NoProcess, otp.NodeDown, otp.ServerDown):
+        except otp.CallTimeout, otp.NoProcess, otp.NodeDown, otp.ServerDown:
             raise
         except Exception as error:
             return str(error)

@@ -52,7 +52,7 @@ class House(World):
         return SHARES
 
     async def hold(self):
-        entries = map(m.with_share, self.hashes(*VOTERS, ABSENT), SHARES)
+        entries = map(m.with_share, self.hashes(*VOTERS, ABSENT), SHARES, strict=False)
         await self.seal(paper=m.Paper(KEY, (KEY,), len(SHARES), m.roll_hash(entries)))
         await self.officer(m.OpenElection)
         for number, code in enumerate(VOTERS):
