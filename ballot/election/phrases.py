@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from typing import Self
+from typing import Self, TypeVar
 
 PLACEHOLDER = re.compile(r"\{([^{}\n]*)\}")
+_Text = TypeVar("_Text", bound=str)
 
 
-def later[Text: str](text: Text) -> Text:
+def later(text: _Text) -> _Text:  # noqa: UP047 - Babel would take `later[` for a call
     """Marks a text that `say` gets later, such as one of a table, so that translations have it."""
     return text
 

@@ -75,8 +75,8 @@ class Awaited(Protocol[P, R_co]):
 class MarkedMethod[**P, R_co]:
     """A marked method, with its parameters and its own result.
 
-    `__get__` tells the kinds of methods apart. With overloads of the decorator, mypy would check
-    nothing if the result is Any, and would take a type variable for a coroutine.
+    `__get__` tells the kinds of methods apart. With overloads of the decorator, mypy would take a
+    type variable for a coroutine. From 2.5 on, it checks no call of a method that returns Any.
     """
 
     if TYPE_CHECKING:

@@ -166,6 +166,13 @@ class Program:
 
     def receive(self, changed: list[Variable]) -> None:
         """Keeps the pickles of variables, for `apply` and `find`."""
+        if replaced := {
+            new.path.rpartition(".")[2] for new in changed if new.path in self.versions
+        }:
+            from otp.core.script_caches import clear_outdated  # few workers need it
+
+            clear_outdated(self.variables, replaced)
+
         for path, version, data in changed:
             self.versions[path] = version
             self.importable.pop(path, None)

@@ -10,6 +10,7 @@ from otp.core.protocol.frames import (
     CAST,
     INFO,
     SYSTEM,
+    AwaitKeys,
     Dropped,
     Envelope,
     Failure,
@@ -43,6 +44,7 @@ class KeyRoutes:
         """By the path of the child, with and without "@NODE"."""
         self._by_pid: dict[str, tuple[KeyTable, str]] = {}
         self._dropped: dict[tuple[str, str], Dropped] = {}  # by path and kind of failure
+        self._awaited: set[tuple[KeyTable, str]] = set()
 
     def open(self, options: OpenKeys) -> None:
         """Adds a child, or changes its options."""
@@ -82,6 +84,19 @@ class KeyRoutes:
         if event.state == "serving":
             self._by_pid[event.process] = table, event.key
         self._perform(table, table.changed(event, self._outbox.now()))
+        if event.state in ("serving", "exited") and (table, event.key) in self._awaited:
+            self._awaited.remove((table, event.key))
+            self._report_if_served()
+
+    def await_keys(self) -> None:
+        """Tells the node when the keys that have held messages now have started, or failed to."""
+        tables = self.tables.values()
+        self._awaited = {(table, key) for table in tables for key in table.waiting_keys()}
+        self._report_if_served()
+
+    def _report_if_served(self) -> None:
+        if not self._awaited:
+            self._outbox.report(AwaitKeys())
 
     def answered(self, process: str, answer: Envelope) -> None:
         """Takes an IDLE frame from a worker."""

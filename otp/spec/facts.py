@@ -7,7 +7,9 @@ no object of the user's code.
 
 from __future__ import annotations
 
+import annotationlib
 import inspect
+import re
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from functools import cached_property
@@ -23,6 +25,8 @@ from otp.core.messages import Request
 from otp.core.protocol.release import Code
 from otp.core.text import did_you_mean, format_value
 
+_TEXTS = {"str", "Path"}
+_AROUND_TEXTS = {"", "None", "Optional", "list", "tuple", "dict", "Sequence", "Mapping"}
 _BY_NAME = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
@@ -146,7 +150,7 @@ class StartFacts(Facts):
 
     @cached_property
     def text_parameters(self) -> list[str]:
-        """The parameters that are annotated as `str`, alone or with None."""
+        """The parameters that are annotated as `str` or `Path`, or as containers of these."""
         try:
             parameters = signature_of(self._value).parameters.values()
         except TypeError, ValueError:
@@ -177,9 +181,10 @@ class StartFacts(Facts):
 
 
 def _is_text(hint: Any) -> bool:
-    if isinstance(hint, str):  # postponed, and evaluating it would run the user's code
-        return hint.replace(" ", "") in ("str", "str|None", "None|str", "Optional[str]")
-    return hint is str or hint == str | None
+    """It goes by the words of the hint, since evaluating a postponed one runs the user's code."""
+    written = hint if isinstance(hint, str) else annotationlib.type_repr(hint)
+    words = {name.rpartition(".")[2] for name in re.findall(r"[\w.]+", written)}
+    return not words.isdisjoint(_TEXTS) and words <= _TEXTS | _AROUND_TEXTS
 
 
 def is_server_class(start: Any) -> bool:

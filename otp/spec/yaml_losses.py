@@ -19,6 +19,7 @@ from otp.spec.yaml_nodes import ListNode, MappingNode, Mark, Node, ScalarNode, e
 _PASSED_ON = frozenset({"command", "stop_command", "exec", "on_give_up", "env", "args"})
 """The fields whose values reach the user's program."""
 _TIGHT_COMMENT = re.compile(r"[ \t]+#\S")
+_TIGHT_ITEM = re.compile(r"[ \t]*,[ \t]+#\S")
 _LINE_BREAK = re.compile("\r\n|[\n\r\x85\u2028\u2029]")
 _QUOTE = "put the value in quotes"
 
@@ -44,6 +45,8 @@ def _loss(event: yaml.ScalarEvent, lines: list[str], aliases: set[str | None]) -
     end = event.end_mark
     if not event.style and end and _TIGHT_COMMENT.match(lines[end.line], end.column):
         return f"YAML would cut this value at `#`: {_QUOTE}, or a space after the `#` of a comment"
+    if end and _TIGHT_ITEM.match(lines[end.line], end.column):
+        return "YAML would drop the next item: put it in quotes, or a space after a comment's `#`"
     return ""
 
 
@@ -71,6 +74,14 @@ def lost_texts(tree: Supervisor) -> Iterator[LocatedProblem]:
         if isinstance(spec, ChildSpec | TopologySpec) and spec.args:
             start = start_facts(spec, imports=True)
             for name in start.text_parameters if start else ():
-                if isinstance(value := spec.args.get(name), int | float):
-                    problem = f"`{name}` is annotated as str, but YAML reads this as {value!r}"
+                for value in _numbers_in(spec.args.get(name)):
+                    problem = f"`{name}` is annotated as text, but YAML reads {value!r} here"
                     yield (*where, "args", name), f"{problem}: {_QUOTE}"
+
+
+def _numbers_in(value: object) -> Iterator[int | float]:
+    if isinstance(value, int | float):
+        yield value
+    elif isinstance(value, Mapping | list | tuple):
+        for item in value.values() if isinstance(value, Mapping) else value:
+            yield from _numbers_in(item)

@@ -27,7 +27,7 @@ from otp.core.protocol.frames import LEAVE
 from otp.core.system.call_timer import CallTimer
 from otp.core.system.fork_memory import OwnMemory
 from otp.core.system.safe_paths import folder, open_file, remove_file
-from otp.worker import process_end
+from otp.worker import number_settings, process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
 from otp.worker.gen_server import From, GenServer, NoReply
 from otp.worker.loop import exception_reason
@@ -338,7 +338,8 @@ class PoolRunner(Runner):
         began = time.monotonic()
         if (program := script.current()).copies:
             initializer = partial(_call_and_check, initializer, program, program.take_used())
-        _, error = encode_result(initializer)
+        with number_settings.initializing():
+            _, error = encode_result(initializer)
         if error is not None:
             self._break(began, error, INITIALIZER)
 

@@ -71,7 +71,7 @@ class HandOver:
     def __init__(self, process: Process) -> None:
         """Waits for the state of the predecessor, if there is one."""
         self._process = process
-        self._sent: int | None = None  # a hash of the state, while the node has it as it is
+        self._sent: int | None = None  # the size of the state, while the node has it as it is
         process.report(AskForState())
         while not process.has_whole_state:
             process.wait_in_handler(inf)
@@ -98,24 +98,22 @@ class HandOver:
         Raises ShutdownRequested if the worker should exit at once, so that the state stays true.
         """
         process = self._process
-        had_work = has_work()
+        # A cancelled task may put its work back into the state, so the stop asks for it again.
+        repeats = has_work() or any(map(_runs_code, process.mailbox.queue))
         run(partial(self._call_hook, owner, self._send))
-        sent = self._sent
-
-        # A cancelled task may put its work back into the state, so the hook should run again at
-        # the stop. But a hook that empties a queue would then hand over nothing.
-        is_final = True
-        if sent is not None and (had_work or any(map(_runs_code, process.mailbox.queue))):
+        if repeats and (size := self._sent) is not None:
             again: list[int] = []
-            run(partial(self._call_hook, owner, lambda data: again.append(hash(data))))
-            is_final = again != [sent]
+            run(partial(self._call_hook, owner, lambda data: again.append(len(data))))
+            if again and again[0] < size:  # that state would be an empty one
+                process.report(StateEnd("on_hand_over empties a worker that still has work"))
+                repeats = False
 
-        while sent is not None and process.is_state_wanted and not process.shutting_down:
+        while self._sent is not None and process.is_state_wanted and not process.shutting_down:
             process.poll(inf, -1)
         process.is_state_wanted = False
 
-        if sent is not None and process.shutting_down:
-            if is_final:
+        if self._sent is not None and process.shutting_down:
+            if not repeats:
                 raise ShutdownRequested
             process.report(StateEnd("it exited before its last on_hand_over had finished"))
         self._sent = None
@@ -145,7 +143,7 @@ class HandOver:
         for start in range(0, len(data), PART_BYTES):
             report(StatePart(data[start : start + PART_BYTES]))
         report(StateEnd())
-        self._sent = hash(data)
+        self._sent = len(data)
 
     @contextlib.contextmanager
     def _reporting(self, what: str) -> Iterator[None]:

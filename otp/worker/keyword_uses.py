@@ -10,7 +10,7 @@ from __future__ import annotations
 import dis
 import re
 from collections.abc import Collection, Iterator
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from types import CodeType
 from typing import Any
 
@@ -29,7 +29,7 @@ _LOADS = ("LOAD_FAST", "LOAD_DEREF")
 _STORES = ("STORE_FAST", "STORE_DEREF")
 _DECISIONS = ("POP_JUMP", "JUMP_IF", "BINARY_SUBSCR", "STORE_SUBSCR", "CONTAINS_OP", "MATCH_")
 """A value that reaches one of these chooses a branch, or an entry of a cache."""
-_ENDS = ("POP_TOP", "RETURN_", "RAISE_", "YIELD_", "STORE_ATTR", "STORE_GLOBAL")
+_ENDS = ("POP_TOP", "RETURN_", "RAISE_", "YIELD_")
 
 
 class KeywordUses:
@@ -102,7 +102,7 @@ class KeywordUses:
         if type(name := self._value(key)) is str:
             return {name}
         # As in `for name in names`, where the decorator has got these names.
-        tables = [self._value(step) for step in self._steps]
+        tables = [self._value(step) for step, use in pairwise(self._steps) if _iterates(use)]
         tables = [one for one in tables if type(one) in (tuple, list, set, frozenset, dict)]
         return {name for table in tables for name in table if type(name) is str} or {EVERY_NAME}
 
@@ -128,11 +128,27 @@ class KeywordUses:
                 return None
             if step.opname.startswith(_ENDS):
                 return []
+            if step.opname in ("STORE_ATTR", "STORE_GLOBAL"):
+                return None if self._reaches_helper(load + 1 + at) else []
             if step.opname in _STORES:
                 stores = takewhile(lambda one: one.opname in _STORES, later[at:])
                 targets = [one.argval for one in stores]
                 return None if self._kwargs in targets else targets
         return None
+
+    def _reaches_helper(self, store: int) -> bool:
+        """Whether a later call may read what is stored here: a global, or an attribute."""
+        later = range(store + 1, len(self._steps))
+        if self._steps[store].opname == "STORE_GLOBAL":
+            calls = [_callee(self._steps, at) for at in later if self._steps[at].opname in _CALLS]
+        else:
+            owner = self._steps[store - 1].argval
+            loads = (at for at in later if self._steps[at].argval == owner)
+            calls = [callee for at in loads for callee in self._callees(at)]
+        return not all(
+            one in self._wrapped or _only_converts(one) or _OUTPUT.fullmatch(str(one))
+            for one in calls
+        )
 
     def _callees(self, load: int) -> Iterator[Any]:
         """Yields what each call around this instruction calls, beginning with the innermost."""
@@ -148,9 +164,21 @@ def _callee(steps: list[dis.Instruction], call: int) -> Any:
     """Returns the last name of what is called, or the code of a comprehension. None if unknown."""
     start, _ = _span(steps[call])
     for step in reversed(steps[:call]):
-        if step.opname.startswith("LOAD_") and _span(step)[0] == start:
-            return step.argval
+        # The names of a call's keywords are a constant that begins at the same place.
+        if step.opname.startswith("LOAD_") and _span(step)[0] == start and not _is_tuple(step):
+            is_setter = step.opname == "LOAD_ATTR" and step.argval == "set"  # as of a ContextVar
+            return None if is_setter else step.argval
     return None
+
+
+def _is_tuple(step: dis.Instruction) -> bool:
+    return type(step.argval) is tuple
+
+
+def _iterates(step: dis.Instruction) -> bool:
+    """Whether this instruction may begin a loop over the value that was loaded before it."""
+    is_view = step.opname == "LOAD_ATTR" and step.argval in ("items", "keys")
+    return is_view or step.opname in ("GET_ITER", "CALL")
 
 
 def _only_converts(callee: Any) -> bool:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import operator
 import sys
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from types import CoroutineType
 from typing import Any
@@ -22,6 +22,17 @@ _decimal_fields = operator.attrgetter(*_DECIMAL_FIELDS)
 
 Settings = dict[str, dict[str, Any]]
 """By the name of the module."""
+
+_initialized: set[str] = set()
+"""The modules whose settings an initializer has changed. Those come before the caller's."""
+
+
+@contextmanager
+def initializing() -> Iterator[None]:
+    """Notes which settings change in the block."""
+    before = current()
+    yield
+    _initialized.update(name for name, now in current().items() if now != before.get(name))
 
 
 def current() -> Settings:
@@ -67,14 +78,13 @@ def bind(function: Callable[..., Any], settings: str, _: object) -> Callable[...
 
 
 def _call(function: Callable[..., Any], settings: Settings, /, *args: Any, **kwargs: Any) -> Any:
-    own = current()  # what an initializer has set comes first
     with ExitStack() as stack:
-        if "decimal" in settings and "decimal" not in own:
+        if "decimal" in settings and "decimal" not in _initialized:
             decimal: Any = script.imported("decimal")
             traps = [getattr(decimal, name) for name in settings["decimal"]["traps"]]
             context = decimal.Context(**settings["decimal"] | {"traps": traps})
             stack.enter_context(decimal.localcontext(context))
-        if "numpy" in settings and "numpy" not in own:
+        if "numpy" in settings and "numpy" not in _initialized:
             stack.enter_context(script.imported("numpy").errstate(**settings["numpy"]))
 
         value = function(*args, **kwargs)

@@ -83,7 +83,7 @@ class Wait:
         if running_loop() is not None and "ipykernel" not in sys.modules:
             seconds = 0.0 if self.window.is_stalled else LOOP_SECONDS_MAX
             self.deadline = min(self.deadline, time.monotonic() + seconds)
-            self._advice = "the receiver is too far behind; in an event loop, await the cast"
+            self._advice = "the receiver is too far behind; in an event loop, await or retry"
 
     def pauses(self, connection: Callable[[], str], ask: Callable[[], object]) -> Iterator[float]:
         """Yields for how long to read answers, until there is room. Raises Overloaded."""

@@ -9,5 +9,5 @@ forks_with_threads = pytest.mark.filterwarnings(
 )
 """That process has threads of xdist and of other tests, so Python warns of each fork.
 
-Our warnings are errors. Before 3.15, Python drops this error; from then on, `os.fork` raises it.
+Our warnings are errors. So `os.fork` raises this one.
 """

@@ -210,7 +210,7 @@ def _received(control: ControlConnection) -> Iterator[Report]:
 
 
 def trial_seconds(control: ControlConnection, rows: Sequence[ProcessInfo]) -> dict[str, float]:
-    """Returns the `stable_for` of all programs except jobs, by path.
+    """Returns the `stable_for` of all programs and functions except jobs, by path.
 
     The `rows` show which programs a request has added to the declared tree.
     """
@@ -231,7 +231,7 @@ def trial_seconds(control: ControlConnection, rows: Sequence[ProcessInfo]) -> di
     return {
         path: stable_seconds(tree, path.partition("/")[2], spec, STABLE_SECONDS)
         for path, spec in specs.items()
-        if isinstance(spec, WireChild) and spec.kind == "program" and not runs_to_completion(spec)
+        if isinstance(spec, WireChild) and spec.kind != "server" and not runs_to_completion(spec)
     }
 
 

@@ -793,6 +793,10 @@ class StartKey(Control, frozen=True):
     key: str
 
 
+class AwaitKeys(Control, frozen=True):
+    """Node to mailroom, before a stop. It comes back once all keys have got their held messages."""
+
+
 class KeyRefused(Control, frozen=True):
     """Node to mailroom: the answer to `StartKey` if the key's slot has left this node."""
 
@@ -1193,6 +1197,7 @@ ToMailroom = (
     | JoinPool
     | ForgetSymptoms
     | OpenKeys
+    | AwaitKeys
     | KeyChanged
     | KeyRefused
     | Owners
@@ -1218,6 +1223,7 @@ FromMailroom = (
     | Dropped
     | CastDropped
     | Located
+    | AwaitKeys
     | StartKey
     | StopKey
     | HoldersChanged

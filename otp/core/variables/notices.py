@@ -265,7 +265,7 @@ def _compares_identities(value: Any) -> bool:
     for code in codes:
         codes += [constant for constant in code.co_consts if type(constant) is CodeType]
         for before, step in itertools.pairwise(dis.get_instructions(code)):
-            if step.opname == "IS_OP" and before.opname != "LOAD_CONST":
+            if step.opname == "IS_OP" and "CONST" not in before.opname:
                 return True
             if step.opname == "LOAD_GLOBAL" and step.argval == "id":
                 return True

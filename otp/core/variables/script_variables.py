@@ -59,6 +59,8 @@ BUNDLES_MAX = 256
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
+_GENERATED = ("_abc_", "__annotations", "__attrs_", "__dataclass_", "__pydantic_", "__slot")
+"""So begin the names of containers that Python and common libraries add to a class."""
 _NOTHING = object()
 _HIDDEN = "__otp_"
 """Begins the name of a variable that exists only in workers. Loading its pickle has an effect."""
@@ -69,6 +71,8 @@ def _is_generated(path: str, value: Any) -> bool:
     owner, _, name = path.rpartition(".")
     if not owner or not (name.endswith("__") or name == "_abc_impl"):
         return False
+    if type(value) in (list, dict, set) and not name.startswith(_GENERATED):
+        return False  # the script's own, such as `__limits__`
     return type(value) is not FunctionType or value.__code__.co_qualname != path
 
 

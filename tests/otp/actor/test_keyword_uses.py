@@ -8,11 +8,12 @@ import otp
 from otp.worker.methods import methods_of
 
 SOURCE = """
-import functools, json, logging, time
+import contextvars, functools, json, logging, time
 log = logging.getLogger("bank")
 LIMITS = {{"amount": 100}}
 FIELD = "amount"
 seen, cache = [], {{}}
+current = contextvars.ContextVar('current')
 
 def check(*_, **__): ...
 
@@ -33,7 +34,7 @@ def pay(self, user, amount=0, note=""):
 def bank_with(body):
     variables = {"__name__": __name__}
     exec(SOURCE.format(body=textwrap.indent(body, " " * 8)), variables)
-    bank = type("Bank", (otp.Actor,), {"pay": variables["pay"]})
+    bank = type("Bank", (otp.Actor,), {"pay": variables["pay"], "check": lambda self: None})
     return bank(), methods_of(bank)["pay"], variables["seen"]
 
 
@@ -90,6 +91,10 @@ def test_an_argument_that_is_looked_up_must_be_named_or_omitted(body):
     [
         "check(kwargs)",
         "check(**kwargs)",
+        "self.request = kwargs\nself.check()",
+        "global request\nrequest = kwargs\ncheck()",
+        "current.set(kwargs)\ncheck()",
+        "for one in name.split(','):\n  check(kwargs.get(one))\nlog.info('', extra={'a': 1})",
         "log.info(check(kwargs))",
         "options = {**kwargs}\ncheck(options)",
         "for value in kwargs.values():\n  check(value)",

@@ -9,6 +9,7 @@ import pytest
 import otp
 from otp.cli.service import programs
 from tests.otp.programs import SECONDS_MAX, otp_command
+from tests.support.forks import forks_with_threads
 
 PLAIN = "id: shop\nchildren: [{id: app, children: [{id: web, command: [sleep, '600']}]}]\n"
 PRODUCTION = PLAIN + "production: true\n"
@@ -54,6 +55,7 @@ def test_check_shows_no_folder_without_log_files(otp_main, file, logs):
         (PLAIN, "nobody", False),
     ],
 )
+@forks_with_threads
 def test_install_service_warns_of_a_user_without_a_home(otp_main, file, text, user, warns):
     file.write_text(text)
     done = otp_main("install-service", str(file), "--system", "--run-as", user, "--print")

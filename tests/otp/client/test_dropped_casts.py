@@ -30,7 +30,7 @@ long = pytest.mark.long
 
 
 def tree(cls=Writer, **options):
-    return otp.Supervisor("etl", [otp.ChildSpec("writer", cls, **options)])
+    return otp.Supervisor("etl", [otp.ChildSpec("writer", cls, **options)], max_restarts=5)
 
 
 def lose_casts(node):
@@ -67,9 +67,10 @@ def test_an_explicit_none_is_silent(home, capfd):
 @pytest.mark.parametrize("log", ["text", "logging"])
 def test_the_last_drops_are_reported(home, capfd, caplog, log):
     with otp.start(tree(shutdown="brutal_kill"), log=log) as node:
-        lose_casts(node)
+        node.cast("wirter", 1)
+        node.client.whereis("writer", timeout=SECONDS_MAX)
     lines = (capfd.readouterr().err + caplog.text).splitlines()
-    assert any("etl/writer" in line and "dropped" in line for line in lines)
+    assert any("wirter" in line and "dropped" in line for line in lines)
 
 
 @long

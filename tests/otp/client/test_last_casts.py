@@ -50,6 +50,14 @@ class Spinner(otp.GenServer):
         self.cast(self.pid, message)
 
 
+class Saved(otp.Durable):
+    count: int = 0
+
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+
 def tree(cls, **options):
     return otp.Supervisor("app", [otp.ChildSpec("journal", cls, shutdown=SECONDS_MAX, **options)])
 
@@ -80,6 +88,28 @@ def test_servers_and_sends(home, tmp_path, cls, method):
             getattr(node, method)("journal", [str(file), line, PADDING])
 
     assert file.read_text().split() == LINES
+
+
+@long
+def test_keys_that_have_not_started_yet(home, tmp_path):
+    file = tmp_path / "journal"
+    keys = otp.PerKey("journal", Journal, shutdown=SECONDS_MAX)
+    with otp.start(otp.Supervisor("app", [keys])) as node:
+        for line in LINES:
+            node.ref(Journal, "journal", key=line[-1]).write.cast(str(file), line)
+
+    assert sorted(file.read_text().split(), key=int) == LINES
+
+
+@long
+def test_a_durable_child_that_is_still_checking_its_class(home, tmp_path):
+    saved = tree(Saved, durable={"dir": str(tmp_path / "data")})
+    with otp.start(saved) as node:
+        for _ in LINES:
+            node.ref(Saved, "journal", key="a").add.cast()
+
+    with otp.start(saved) as node:
+        assert node.ref(Saved, "journal", key="a", timeout=SECONDS_MAX).add() == len(LINES) + 1
 
 
 @long

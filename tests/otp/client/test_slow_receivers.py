@@ -5,6 +5,8 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -70,6 +72,10 @@ class AsyncSink(Sink):
         await asyncio.gather(*(sink.put.cast(number, PAGE) for number in range(MANY)))
 
 
+class Untyped(otp.Message, frozen=True):
+    value: Any
+
+
 class Server(otp.GenServer):
     def __init__(self):
         self.count = 0
@@ -84,6 +90,9 @@ class Server(otp.GenServer):
         if request == "lane":
             lane = self.lane("sink")
             return fill(lambda _: lane.send(PAGE), most=5 * FITTING)
+        if request == "abcast":
+            with pytest.raises(otp.Undecodable, match="under Any"):
+                self.abcast([self.pid, "sink@elsewhere"], Untyped((1, 2)))
         if request == "publish":
             for _ in range(FITTING + 20):
                 with suppress(otp.Overloaded):
@@ -99,6 +108,31 @@ class Saved(otp.Durable):
 
     def read(self) -> int:
         return self.count
+
+
+class Eager(Sink):
+    def on_start(self):
+        for number in range(3 * FITTING):
+            self.otp.ref(Sink, "sink", key=self.otp.key, timeout=0).put.cast(number, PAGE)
+
+
+class Batching(otp.GenServer):
+    """Its reply is held until `handle_drained`, which takes a while to save."""
+
+    def __init__(self, file):
+        self.file, self.unsaved = Path(file), False
+
+    def handle_call(self, request: str, sender) -> int:
+        if request == "fill":
+            return fill(lambda _: self.send("sink", PAGE, timeout=0))
+        sender.reply(0)
+        self.unsaved = True
+        fill(lambda _: self.send("sink", b"", timeout=0.2), most=MANY)
+        return otp.NoReply
+
+    def handle_drained(self):
+        if self.unsaved:
+            self.file.touch()
 
 
 def fill(cast, most=MANY):
@@ -283,6 +317,27 @@ def test_a_key_that_is_starting(otp_start):
 
 
 @long
+def test_a_key_does_not_wait_for_its_own_start(otp_start):
+    node = otp_start(tree(otp.PerKey("sink", Eager)))
+    read(node, key="a")
+    assert read(node, key="a") == list(range(3 * FITTING))
+
+
+@long
+def test_a_full_window_releases_no_held_reply(otp_start, tmp_path):
+    server = otp.ChildSpec("server", Batching, args={"file": str(tmp_path / "saved")})
+    node = otp_start(tree(otp.ChildSpec("sink", Sink), server))
+    freeze(node, "sink")
+
+    node.call("server", "save", timeout=SECONDS_MAX)
+
+    assert (tmp_path / "saved").exists()
+    assert node.call("server", "fill", timeout=SECONDS_MAX) == 0
+    thaw(node, "sink")
+    assert len(read(node)) == MANY
+
+
+@long
 def test_all_keys_of_a_durable_child_share_a_window(otp_start, tmp_path):
     durable = {"dir": str(tmp_path / "data"), "shards": 1}
     node = otp_start(tree(otp.ChildSpec("sink", Saved, durable=durable)))
@@ -337,6 +392,12 @@ def test_one_stuck_receiver_keeps_no_message_from_the_others(otp_start):
     node.call("publisher", "publish", timeout=SECONDS_MAX)
     assert node.call("publisher", "count", timeout=SECONDS_MAX) == FITTING + 20
     thaw(node, "stuck")
+
+
+@long
+def test_a_cast_to_several_is_refused_if_it_cannot_reach_one(otp_start):
+    node = otp_start(tree(otp.ChildSpec("server", Server)))
+    assert node.call("server", "abcast", timeout=SECONDS_MAX) == 0
 
 
 @long

@@ -12,6 +12,8 @@ from otp.client.control.start_check import NotUp, Trials, without_predecessors
 from otp.client.control_connection import ControlConnection
 from otp.core.messages import NORMAL, RECYCLED, SHUTDOWN, Reason
 from otp.core.reports import ChildExited, ChildStarted
+from otp.core.system.descriptors import is_readable
+from otp.core.system.linux import open_pidfd
 from otp.testing import eventually
 from tests.otp.programs import run_otp
 
@@ -211,6 +213,16 @@ def test_a_detached_start_fails_for_a_program_that_dies_at_once(run_tree, tmp_pa
 
 
 @pytest.mark.long
+def test_a_detached_start_fails_for_a_function_that_dies_at_once(run_tree, tmp_path):
+    (tmp_path / "app.py").write_text("def work(): raise OSError('no database')")
+
+    done = run_tree("-d", {"id": "web", "start": "app:work", "update": LONG}, production=True)
+
+    assert done.returncode == 1
+    assert "no database" in done.stderr
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("code", [0, 1])
 def test_a_tree_that_ends_at_once_succeeds_if_its_work_did(run_tree, code):
     server = {"id": "db", "command": ["sleep", "1000"], "update": LONG}
@@ -242,15 +254,24 @@ def test_a_stop_fails_if_the_node_does_not_exit(otp_start, monkeypatch):
 
 
 @pytest.mark.long
+def test_the_stop_of_a_connected_node_returns_after_its_exit(otp_start):
+    node = otp_start(shop())
+    pidfd = open_pidfd(node.pid)
+    with otp.connect(run_dir=node.run_dir) as connected, open(pidfd):
+        connected.stop()
+        assert is_readable(pidfd)
+
+
+@pytest.mark.long
 def test_a_node_whose_pid_is_not_visible_is_stopped(otp_start, monkeypatch):
     node = otp_start(shop(otp.ChildSpec("web", command=["sleep", "1000"])))
     with closing(ControlConnection.of(node.run_dir)) as control:
         monkeypatch.setattr(control, "node_pid", lambda: 0)
 
-        def open_pidfd(pid):
+        def refuse(pid):
             raise ProcessLookupError
 
-        monkeypatch.setattr(lifecycle, "open_pidfd", open_pidfd)
+        monkeypatch.setattr(lifecycle, "open_pidfd", refuse)
         lifecycle.Lifecycle(control, 30).stop_node()
 
     with pytest.raises(otp.NotRunning):

@@ -1,5 +1,7 @@
 """A program gets the words that the user typed, or the tree is refused with the line."""
 
+from pathlib import Path
+
 import pytest
 import yaml
 
@@ -8,7 +10,15 @@ from otp.spec import yaml_nodes
 from otp.spec.loader import load, loads
 
 
-def announce(version: str = "", channel: str | None = None, count: int = 0, extra=None):
+def announce(
+    version: str = "",
+    channel: str | None = None,
+    count: int = 0,
+    extra=None,
+    tags: dict[str, tuple[str, ...]] | None = None,
+    folder: Path = Path(),
+    limits: dict[str, float] | None = None,
+):
     pass
 
 
@@ -33,6 +43,7 @@ def parser(request, monkeypatch):
         ("command:\n- sh\n- -c\n- ! grep -q ERROR log", 7, "`!`"),
         ("command:\n- echo\n- Größe 😀 #3 done", 6, "`#`"),
         ("command:\n  split: notify --channel #ops --loud", 5, "`#`"),
+        ("command: [notify, #ops,\n  --loud]", 4, "`#`"),
         ("command: [a]\nenv:\n  TOPIC: room #12", 6, "`#`"),
         ("command: [a]\nenv:\n  PASSWORD: &secret y", 6, "`&`"),
         ("command: [a]\nstop_command:\n- echo\n- bye #2", 7, "`#`"),
@@ -71,12 +82,17 @@ def test_a_loss_is_found_through_an_alias_in_an_included_file(tmp_path):
         load(tmp_path / "main.yaml")
 
 
-@pytest.mark.parametrize("args", ["version: 1.10", "channel: true", "version: ${V:-3}"])
+@pytest.mark.parametrize(
+    "args",
+    ["version: 1.10", "channel: true", "version: ${V:-3}", "tags: {a: [1.10]}", "folder: 1.10"],
+)
 def test_a_parameter_that_wants_text_gets_no_number(args):
-    with pytest.raises(SpecError, match=r":6:\d+: .*annotated as str.*quotes"):
+    with pytest.raises(SpecError, match=r":6:\d+: .*annotated as text.*quotes"):
         loads(tree(f"{START}\nargs:\n  {args}"), environ={})
 
 
 def test_other_parameters_still_get_numbers():
-    [job] = loads(tree(f"{START}\nargs: {{version: '1.10', count: 3, extra: 1.10}}")).children
-    assert job.args == {"version": "1.10", "count": 3, "extra": 1.1}
+    [job] = loads(
+        tree(f"{START}\nargs: {{version: '1.10', count: 3, extra: 1.10, limits: {{a: 1}}}}")
+    ).children
+    assert job.args == {"version": "1.10", "count": 3, "extra": 1.1, "limits": {"a": 1}}

@@ -187,12 +187,40 @@ with otp.start(tree) as node, otp.Executor(1) as executor:
                 node.start_task(third).result(60),
             }
             assert results == {third()}, results
+    executor.submit(precise).result(60)  # only an initializer comes before the caller
+    with decimal.localcontext(prec=3):
+        assert executor.submit(third).result(60) == "0.667"
     with numpy.errstate(divide="raise"), pytest.raises(FloatingPointError):
         executor.submit(numpy.divide, 1, 0).result(60)
 
 decimal.getcontext().prec = 3
 with otp.Executor(1, initializer=precise) as executor:
     assert executor.submit(third).result(60) == "0.66667"
+"""
+
+CACHES = """
+import functools, otp
+
+PRICES = {"tea": 100}
+UNRELATED = [1]
+
+class Order:
+    __limits__ = {"max": 1}
+
+def look_up(name):
+    return PRICES[name]
+@functools.cache
+def price(name):
+    return look_up(name)
+def work():
+    return price("tea"), Order.__limits__["max"], UNRELATED[0], price.cache_info().hits
+
+with otp.Executor(1) as executor:
+    assert executor.submit(work).result(60) == (100, 1, 1, 0)
+    UNRELATED[0] = Order.__limits__["max"] = 2
+    assert executor.submit(work).result(60) == (100, 2, 2, 1)
+    PRICES["tea"] = 119
+    assert executor.submit(work).result(60) == (119, 2, 2, 0)
 """
 
 LAZY = """
@@ -291,6 +319,11 @@ def test_a_call_computes_with_the_callers_decimal_context_and_numpy_errors(tmp_p
 @pytest.mark.long
 def test_a_change_to_a_shared_object_fails_every_kind_of_call(tmp_path):
     run(tmp_path, CHANGED_COPIES)
+
+
+@pytest.mark.long
+def test_neither_a_cache_nor_an_attribute_with_underscores_keeps_an_old_value(tmp_path):
+    run(tmp_path, CACHES)
 
 
 def test_lazy_imports_work_and_stay_lazy(tmp_path):

@@ -20,7 +20,7 @@ import yaml
 from tests.docs.recipes import SECONDS_MAX, machine, recipe
 from tests.docs.test_run_your_programs import PAGE, PYTHON, create_application
 from tests.otp.upgrade.visitors import SITE, under_load
-from tests.otp.upgrade.wheels import LATER_VERSION, RENAMED, build_both, install, other_python
+from tests.otp.upgrade.wheels import LATER_VERSION, RENAMED, build_both, install, install_older
 from tests.support.ports import ports_in_a_row
 from tests.support.postgres import NEEDS_POSTGRES, NOBODY, PROGRAMS
 from tests.system.releases.commits import commit_all
@@ -138,9 +138,11 @@ def test_the_tree_of_the_guide_is_upgraded_under_load(where, wheels, database, m
     first_wheel, later_wheel = wheels
     home, port = machine.folder, ports_in_a_row(1)
     old = new = home / "old"
-    python = ""
     if where == "another Python":
-        new, python = home / "new", other_python(home / "conda")
+        new = home / "new"
+        install_older(old, home / "sources")
+    else:
+        install(first_wheel, old)
 
     def otp(prefix, words):
         return machine.type(f"cd shop; {prefix}/bin/otp {words}")
@@ -149,14 +151,13 @@ def test_the_tree_of_the_guide_is_upgraded_under_load(where, wheels, database, m
         rows = json.loads(otp(prefix, "ps --json"))
         return {row["path"]: row["pid"] for row in rows if row["type"] in ("program", "node")}
 
-    install(first_wheel, old)
     follow_the_guide(machine, port, database)
     otp(old, f"run --wait --timeout {SECONDS_MAX}")
     before = pids(old)
     first = json.loads(otp(old, "call witness describe --json"))
 
     with under_load(port) as visitors, transaction(database):
-        install(later_wheel, new, python)
+        install(later_wheel, new)
         otp(new, f"upgrade --timeout {SECONDS_MAX}")
 
     assert pids(new) == before

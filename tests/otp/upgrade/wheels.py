@@ -14,7 +14,9 @@ from tests.otp.programs import ROOT
 
 DOWNLOAD_SECONDS_MAX = 420
 LATER_VERSION = "99.0.0"
-CONDA_PYTHONS = ("3.14", "3.13")
+OLDER_PYTHON = "3.14"
+OLDER_RELEASE = "b02f575b"
+"""0.9.0, the last release for that Python."""
 RENAMED = (
     "otp.core.protocol.frames",
     "otp.node.node",
@@ -41,13 +43,13 @@ def pip(*arguments: str | Path, python: str | Path = sys.executable) -> None:
     subprocess.run(command, check=True, timeout=DOWNLOAD_SECONDS_MAX)
 
 
-def install(wheel: Path, prefix: Path, python: str = sys.executable) -> Path:
+def install(wheel: Path, prefix: Path, python: str = sys.executable, sources: Path = ROOT) -> Path:
     """Installs into the environment `prefix`, which `python` creates if needed. Returns its bin."""
     if not prefix.exists():
         # It needs a pip of its own: ours may be too old to run on a later Python.
         create = [python, "-m", "venv", prefix]
         subprocess.run(create, check=True, timeout=DOWNLOAD_SECONDS_MAX)
-    lock = ROOT / "requirements.lock"
+    lock = sources / "requirements.lock"
     pip("install", "--no-compile", "-c", lock, wheel, python=prefix / "bin/python")
     return prefix / "bin"
 
@@ -65,6 +67,15 @@ def build_both(folder: Path) -> tuple[Path, Path]:
         path.write_text(text, "utf-8")
     _rename_modules(folder)
     return first, _build(folder, folder / "later")
+
+
+def install_older(prefix: Path, folder: Path) -> None:
+    """Installs a real release on an older Python. `folder` gets its sources."""
+    parts = ("otp", "deploy/otp-only", "requirements.lock")
+    archive = git(OLDER_RELEASE, "archive", OLDER_RELEASE, *parts)
+    folder.mkdir()
+    subprocess.run(["tar", "-xC", folder], input=archive, check=True)
+    install(_build(folder, folder / "wheel"), prefix, _older_python(folder / "conda"), folder)
 
 
 def _build(sources: Path, target: Path) -> Path:
@@ -88,27 +99,26 @@ def _rename_modules(sources: Path) -> None:
         path.write_text(text, "utf-8")
 
 
-def other_python(folder: Path) -> str:
-    """Returns a supported Python of another minor version than ours, or skips the test.
+def _older_python(folder: Path) -> str:
+    """Returns a Python of an earlier minor version than ours, or skips the test.
 
     If the machine has none, micromamba puts one into `folder`. So CI never skips.
     """
     candidates = [
         *ROOT.glob(".venv/pythons/*/conda/bin/python"),
-        *(shutil.which(f"python3.{minor}") for minor in range(11, 20)),
+        *(shutil.which(f"python3.{minor}") for minor in range(11, 15)),
         *sorted(Path.home().glob(".pyenv/versions/3.*/bin/python")),
     ]
     ours = sys.version_info.minor
-    check = f"import ensurepip, sys; sys.exit(not 11 <= sys.version_info.minor != {ours})"
+    check = f"import ensurepip, sys; sys.exit(not 11 <= sys.version_info.minor < {ours})"
     for python in filter(None, candidates):
         # The shims of pyenv are in PATH even for versions that they refuse to run.
         if subprocess.run([python, "-c", check], capture_output=True, check=False).returncode == 0:
             return str(python)
 
     if not shutil.which("micromamba"):
-        pytest.skip(f"needs micromamba, or a supported Python other than 3.{ours} on PATH")
-    version = next(one for one in CONDA_PYTHONS if one != f"3.{ours}")
+        pytest.skip(f"needs micromamba, or Python {OLDER_PYTHON} on PATH")
     create = ["micromamba", "create", "--quiet", "--yes", "--no-pyc", "--prefix", str(folder)]
-    create += ["--override-channels", "--channel", "conda-forge", f"python={version}"]
+    create += ["--override-channels", "--channel", "conda-forge", f"python={OLDER_PYTHON}"]
     subprocess.run(create, check=True, timeout=DOWNLOAD_SECONDS_MAX)
     return str(folder / "bin/python")

@@ -26,6 +26,9 @@ from tests.system.releases.test_swaps import (
 
 NO_HOOKS = "\ndel Log.on_take_over\n"
 QUEUE = """
+import time
+
+
 class Queue(otp.Actor):
     def __init__(self):
         self.jobs = ["first"]
@@ -51,10 +54,10 @@ class Queue(otp.Actor):
         return {"ticks": self.ticks, "returned": self.returned}
 
     async def on_hand_over(self):
-        return threading.Lock() if self.is_spoiled else list(self.jobs)
+        return threading.Lock() if self.is_spoiled else (list(self.jobs), time.time())
 
     def on_take_over(self, state):
-        self.returned = state
+        self.returned = state[0]
 
     returned = None
 
@@ -164,13 +167,25 @@ def test_background_tasks_outlive_a_refusal_and_their_cleanup_reaches_the_state(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("cls", ["Giver", "AsyncGiver", "BusyGiver"])
+@pytest.mark.parametrize("cls", ["Giver", "AsyncGiver"])
 def test_a_hook_that_empties_its_actor_loses_nothing(project, cls):
     node = start(project, QUEUE, child("one", cls))
     node.call("one", Add("me", 1))
 
     finish(project, begin(project, QUEUE))
 
+    assert node.call("one", Read("me")) == [1]
+
+
+@pytest.mark.long
+def test_with_background_tasks_such_a_hook_fails_the_deploy_and_loses_nothing(project):
+    node = start(project, QUEUE, child("one", "BusyGiver"))
+    node.call("one", Add("me", 1))
+
+    assert "empties a worker" in finish(project, begin(project, QUEUE), "failed").problem
+    assert node.call("one", Read("me")) == [1]
+
+    assert not finish(project, begin(project, QUEUE, discard_state=True)).deploy.warnings
     assert node.call("one", Read("me")) == [1]
 
 
