@@ -92,11 +92,14 @@ help:
 	@echo '  ARGS="..."          extra arguments for the demo, pytest or the benchmarks'
 	@echo '  PYTHON=python3.15   the Python for a new .venv (3.15 or later)'
 
-# Making the environment uses one core, so another compiles our modules meanwhile.
+# Making the environment uses one core, so another compiles our modules meanwhile. It gets Python's
+# real path, since pyenv's link is in a home folder, where tests that switch users cannot follow it.
 $(VENV):
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' \
 		|| { echo 'Python >= 3.15 is needed: make PYTHON=python3.15 ...' >&2; exit 1; }
-	$(PYTHON) -m compileall -qq otp ballot & $(PYTHON) -m venv .venv; code=$$?; wait; exit $$code
+	$(PYTHON) -m compileall -qq otp ballot & \
+		"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv .venv; \
+		code=$$?; wait; exit $$code
 	@touch $@
 
 .venv/.installed-demo: $(VENV) pyproject.toml requirements.lock

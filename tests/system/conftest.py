@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,7 +23,10 @@ STAGES = ("shared", "shared nodes", "kills nodes")
 @pytest.fixture(scope="session")
 def pidns() -> None:
     """Skips the tests that isolate processes where that is not permitted."""
-    if why := isolation.problem():
+    # Only its child makes a namespace, and that needs no lock of pytest's threads.
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        why = isolation.problem()
+    if why:
         pytest.skip(why)
 
 

@@ -13,7 +13,7 @@ from otp.core.codec import NO_PICKLE
 from otp.core.reports import MessagesDropped
 from otp.testing import eventually
 from tests.otp.actor.actors import Discounted, NoEntry, Order
-from tests.otp.actor.far_workers import Book, Booked, BookOverLane, Branch, ByNode, Till
+from tests.otp.actor.far_workers import Book, Booked, Branch, ByNode, Till
 from tests.support.errors import raises
 from tests.support.ports import free_ports
 from tests.system import workers
@@ -169,15 +169,19 @@ def test_a_request_to_a_server_travels_with_its_declared_types(pair):
     assert a.call("till", book, timeout=60) == Discounted(5, 1)
     assert a.call("till", Booked()) == ["Discounted(cents=9, off=3) 2027-01-01T00:30:00+01:00"]
 
-    declared = "Order(cents=9) 2026-12-31T23:30:00+00:00"
-    a.cast("till@b", book)
-    assert a.call("till@b", book, timeout=60) == Order(5)
-    assert a.call("till@b", Booked(), timeout=60) == [declared] * 2
-    assert a.call("till", BookOverLane("till@b", book), timeout=60) == Order(5)
-    with a.lane("till@b", timeout=60) as lane:
+    for send in (a.cast, a.call):
+        with pytest.raises(otp.Undecodable, match="exact type"):
+            send("till@b", book)
+    with a.lane("till@b", timeout=60) as lane, pytest.raises(otp.Undecodable, match="exact type"):
         lane.cast(book)
-        assert lane.call(book, timeout=60) == Order(5)
-        assert lane.call(Booked(), timeout=60) == [declared] * 3
+    assert a.call("till@b", Booked(), timeout=60) == []
+
+    a.cast("till@b", Book(Order(9), NEW_YEAR))
+    with pytest.raises(otp.Undecodable, match="its reply") as refused:
+        a.call("till@b", Book(Order(9), NEW_YEAR), timeout=60)
+    assert refused.value.processed
+    declared = "Order(cents=9) 2026-12-31T23:30:00+00:00"
+    assert a.call("till@b", Booked(), timeout=60) == [declared] * 2
 
 
 @pytest.mark.long

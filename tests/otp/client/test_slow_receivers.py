@@ -91,7 +91,7 @@ class Server(otp.GenServer):
             lane = self.lane("sink")
             return fill(lambda _: lane.send(PAGE), most=5 * FITTING)
         if request == "abcast":
-            with pytest.raises(otp.Undecodable, match="under Any"):
+            with pytest.raises(otp.Undecodable, match="exact type"):
                 self.abcast([self.pid, "sink@elsewhere"], Untyped((1, 2)))
         if request == "publish":
             for _ in range(FITTING + 20):

@@ -345,6 +345,10 @@ class Callers(logging.Handler):
     def __getstate__(self):
         return {**vars(self), "lock": None}
 
+    def __setstate__(self, state):
+        vars(self).update(state)
+        self.createLock()
+
 
 @pytest.mark.long
 def test_a_handler_stays_as_it_was_for_the_program(shop):

@@ -60,7 +60,8 @@ def facts():
         Unknown.__value__
     except NameError as error:
         yield str(error)
-    yield repr([Nested.__value__, Call.__value__, Box.Label.__value__, Base.run.__type_params__])
+    shown = repr([Nested.__value__, Call.__value__, Box.Label.__value__, Base.run.__type_params__])
+    yield shown.replace('main.<locals>.', '')  # an alias cannot be given another __qualname__
     yield Pair.__value__.__args__[0] is Pair.__type_params__[0]
     yield Pair.__type_params__[0].__constraints__
     yield Ordered.__type_params__[0].__bound__ is Ordered

@@ -309,7 +309,9 @@ def test_stopped_and_started_children_stay_so(shop):
 
 @pytest.mark.long
 def test_a_crash_loop_and_recycling_do_not_prevent_it(shop):
-    loop = "{id: loop, command: [sh, -c, 'echo >> tries; sleep 0.1; exit 1']}"
+    loop = (
+        "{id: loop, command: [sh, -c, 'echo >> tries; sleep 0.1; exit 1'], update: {stable_for: 0}}"
+    )
     recycled = "{id: queue, command: [sh, -c, 'echo >> runs; sleep 1.1'], recycle: true}"
     before = shop.run(DB, loop, recycled, node="logs: {dir: logs}", root="production: true")
 

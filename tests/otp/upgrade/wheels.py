@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.otp.programs import ROOT
+from tests.support.earlier import git
 
 DOWNLOAD_SECONDS_MAX = 420
 LATER_VERSION = "99.0.0"

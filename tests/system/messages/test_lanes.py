@@ -13,7 +13,6 @@ import pytest
 
 import otp
 from otp.client.run_dir import socket_in
-from otp.core.codec import NO_PICKLE
 from otp.testing import Start, eventually
 from tests.support.gate import Gate
 from tests.system import workers as w
@@ -221,7 +220,7 @@ def test_lanes_to_other_nodes(pair: Pair, gate: Gate) -> None:
     assert a.call("laner", way.Many(500)) == [f"cast {n}" for n in range(500)]
     assert a.call("laner", way.Large(3_000_000), timeout=20) == 3_000_000
     for said in a.call("laner", way.Strange()):
-        assert NO_PICKLE in said
+        assert "refused from the network" in said
     with a.lane("counter@b") as lane, pytest.raises(otp.Undecodable, match="pickle"):
         lane.call(w.Odd())
     assert a.call("laner", way.Open("nobody@b")) == "NoProcess"

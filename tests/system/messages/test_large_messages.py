@@ -127,8 +127,7 @@ def test_memory_is_freed_when_the_receiver_is_killed(node: otp.Node) -> None:
     frozen = row(node, "root/half").pid
     before = shared_mb()
     os.kill(frozen, signal.SIGSTOP)
-    for _ in range(5):
-        node.cast("half", array(100))
+    node.cast("half", array(500))
     assert shared_mb() > before + 400
     with node.expect(otp.ChildStarted, "root/half"):
         os.kill(frozen, signal.SIGKILL)
@@ -141,13 +140,16 @@ def test_what_waits_for_a_receiver_is_limited(node: otp.Node) -> None:
     frozen = row(node, "root/half").pid
     os.kill(frozen, signal.SIGSTOP)
     data = array(300)
-    with node.expect(MessagesDropped, "root/half"):
-        for _ in range(5):
-            node.cast("half", data)
+    node.cast("half", data)
+    with pytest.raises(otp.Overloaded, match="far behind"):
+        node.cast("half", data, timeout=0)
+    for _ in range(2):
+        with pytest.raises(otp.CallTimeout):
+            node.call("half", data, timeout=2)
     with pytest.raises(otp.Overloaded, match="in large messages"):
         node.call("half", data, timeout=60)
     os.kill(frozen, signal.SIGCONT)
-    assert node.call("half", "casts", timeout=60) == [len(data)] * 3
+    assert node.call("half", "casts", timeout=60) == [len(data)]
 
 
 @pytest.mark.long

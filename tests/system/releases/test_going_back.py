@@ -41,8 +41,11 @@ def deploy_up_to(project: Project, last: int, *children, **fields) -> None:
 
 
 def restart(project: Project) -> None:
+    """A node that retries a child runs, although the command fails."""
     project.stop()
-    project.run()
+    done = project.otp("run", "-d")
+    assert done.returncode == 0 or "will be retried" in done.stderr, done.stderr
+    project.connect()
 
 
 def linked(project: Project) -> str:
