@@ -63,20 +63,13 @@ class Booked(otp.Request[list[str]], frozen=True):
     pass
 
 
-class BookOverLane(otp.Request[Order], frozen=True):
-    to: str
-    book: Book
-
-
 class Till(otp.GenServer):
     """Notes what arrives, and replies with an object of a subclass."""
 
     def __init__(self, reply: Order) -> None:
         self.reply, self.booked = reply, list[str]()
 
-    def handle_call(self, request: Book | Booked | BookOverLane, sender: otp.From[Any]) -> Any:
-        if isinstance(request, BookOverLane):
-            return self.lane(request.to, timeout=60).call(request.book, timeout=60)
+    def handle_call(self, request: Book | Booked, sender: otp.From[Any]) -> Any:
         if isinstance(request, Booked):
             booked, self.booked = self.booked, []
             return booked
