@@ -12,8 +12,8 @@ from collections.abc import Iterable
 import msgspec
 
 from otp.core.protocol.direct_calls import MAILROOM
-from otp.core.protocol.frames import CALL, REPEATED, SYSTEM, Envelope
-from otp.core.protocol.receipts import REQUEST, WINDOW
+from otp.core.protocol.frames import CALL, SYSTEM, Envelope
+from otp.core.protocol.receipts import PACED_BELOW, REQUEST, WINDOW
 from otp.mailroom.endpoint import CALLS_MAX, Endpoint
 
 
@@ -34,7 +34,7 @@ class PoolReceipts:
     """The requests that wait for workers of this node's pools."""
 
     def __init__(self) -> None:
-        self._refs = itertools.count(REPEATED - 1, -1)
+        self._refs = itertools.count(PACED_BELOW - 1, -1)
         self._by_ref: dict[int, _Query] = {}
         self._by_worker: dict[Endpoint, _Query] = {}
         self._count = 0

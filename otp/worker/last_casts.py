@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from otp.core.protocol.frames import CAST, INFO, REPEATED, SYSTEM, Envelope
+from otp.core.protocol import frames
+from otp.core.protocol.frames import CAST, INFO, SYSTEM, Envelope
 from otp.worker.mailbox import Mailbox, PendingCall
 
 
@@ -47,5 +48,5 @@ class LastCasts:
 
 def _is_owed(envelope: Envelope) -> bool:
     """The copies of a log and the processes of a durable child repeat their messages."""
-    is_repeated = envelope.ref == REPEATED or bool(envelope.member)
+    is_repeated = envelope.ref == frames.REPEATED or bool(envelope.member)
     return envelope.kind in (CAST, INFO) and envelope.codec != SYSTEM and not is_repeated

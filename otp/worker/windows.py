@@ -10,8 +10,7 @@ import itertools
 
 import msgspec
 
-from otp.core.protocol.frames import REPEATED
-from otp.core.protocol.receipts import WINDOW
+from otp.core.protocol.receipts import PACED_BELOW, WINDOW
 
 ASK_AGAIN_SECONDS = 2.0
 """A sender with a full window repeats an unanswered request after this time."""
@@ -84,7 +83,7 @@ class Windows:
         self.by_address: dict[str, Window] = {}
         self._by_ref: dict[int, Window] = {}
         self._requests: dict[int, _Request] = {}
-        self._refs = itertools.count(REPEATED - 1, -1)
+        self._refs = itertools.count(PACED_BELOW - 1, -1)
 
     def open(self, address: str) -> Window:
         """Adds the window for an address."""

@@ -58,11 +58,10 @@ class WorkerSetup(msgspec.Struct, frozen=True):
 
         self._set_breakpoint_hook(spawn)
         for name in self.preload:
-            if name in self.failed or not is_confined(spawn.child):
-                try:
-                    self._import(name, spawn)
-                except (Exception, SystemExit) as error:
-                    raise SetupError(f"preload: {importer.import_failure(name, error)}") from error
+            try:
+                self._import(name, spawn)
+            except (Exception, SystemExit) as error:
+                raise SetupError(f"preload: {importer.import_failure(name, error)}") from error
         if self.function:
             try:
                 self._import(self.function_module, spawn)

@@ -56,7 +56,7 @@ def test_a_server_that_keeps_crashing_is_mailed_and_stops_the_pings(machine):
     tree["node"] |= yaml.safe_load(recipe("logs-and-metrics.md", "on_give_up"))["node"]
     url = machine.folder / "ping-url"
     tree["node"]["alerts"] |= {"ping_file": str(url), "every": 1}
-    machine.write_tree(yaml.safe_dump(tree | SLOW_CRASHES_COUNT))
+    machine.write_tree(yaml.safe_dump(tree | SLOW_CRASHES_COUNT | {"give_up": "wait 10s"}))
     with Monitor() as monitor:
         url.touch(0o600)
         url.write_text(f"{monitor.url}\n")

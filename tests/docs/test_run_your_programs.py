@@ -108,7 +108,7 @@ def test_an_application_survives_a_crash_loop_and_a_broken_release(machine):
         tree = tree.replace(shown, shorter)
     (shop / "supervisors.yaml").write_text(tree)
     type_in_shop("sh deploy.sh")
-    type_in_shop(recipe(PAGE, "otp run --wait"))
+    type_in_shop(recipe(PAGE, "otp kill app/worker/0"))
     type_in_shop(recipe(PAGE, "otp test-alert"))
     machine.wait_for_mail("-s shop: alert ops@example.org")
 

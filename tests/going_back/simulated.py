@@ -295,7 +295,7 @@ class SimulatedSite:
             stack.enter_context(contextlib.redirect_stderr(output))
             stack.enter_context(mock.patch.object(run, "_start", self._boot))
             # It only watches, by the real clock, and the judge does not go by exit codes.
-            stack.enter_context(mock.patch.object(start_check, "_confirm", ignore))
+            stack.enter_context(mock.patch.object(start_check, "_confirm"))
             if (node := self._node) is not None:
                 nowhere = str(self.folder / "run")
                 stack.enter_context(mock.patch.object(finding, "find_run_dir", lambda *_: nowhere))

@@ -19,6 +19,7 @@ more than one free descriptor.
 
 from __future__ import annotations
 
+import array  # noqa: F401 - `send_fds` imports it late, when no descriptor may be free
 import contextlib
 import errno
 import os

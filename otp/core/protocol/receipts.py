@@ -8,7 +8,7 @@
 3. A slow receiver may need minutes for half a window. Meanwhile it sends credits: an INFO with the
    encoding SYSTEM, the window in `ref`, and the weight of the casts that it has begun in `ttl`.
 
-All these messages have a `ref` below REPEATED, which no other message has.
+All these messages have a `ref` below PACED_BELOW, which no other message has.
 
 The parts are `otp.worker.windows` (decisions), `otp.worker.pacing` (waiting), and
 `otp.mailroom.pool_receipts`.
@@ -20,8 +20,10 @@ from typing import Any
 
 from msgspec.msgpack import encode
 
-from otp.core.protocol.frames import CALL, INFO, REPEATED, SYSTEM, Envelope
+from otp.core.protocol.frames import CALL, INFO, SYSTEM, Envelope
 
+PACED_BELOW = -1
+"""Calls count up from 1, and other casts have 0 or -1."""
 WINDOW = 1024 * 1024
 """The weight of the casts that one process may have waiting at one address."""
 CAST_WEIGHT = 512
@@ -49,7 +51,7 @@ def weight_of(body: Any) -> int:
 
 def is_paced(envelope: Envelope) -> bool:
     """Whether a message belongs to this protocol."""
-    return envelope.ref < REPEATED
+    return envelope.ref < PACED_BELOW
 
 
 def request_frame(to: str, frm: str, ref: int) -> bytes:
@@ -69,4 +71,4 @@ def credit_frame(to: str, frm: str, window: int, weight: int) -> bytes:
 
 def is_credit(envelope: Envelope) -> bool:
     """Whether a message is from `credit_frame`."""
-    return envelope.codec == SYSTEM and envelope.kind == INFO and envelope.ref < REPEATED
+    return envelope.codec == SYSTEM and envelope.kind == INFO and envelope.ref < PACED_BELOW

@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core.hints.reading import without_alias
+from otp.core.hints.reading import annotations_of, without_alias
 from otp.durable.classes.fields import fields_of
 from otp.durable.fit_record import Names
 from otp.values import models
@@ -132,9 +132,11 @@ def _parts_of_class(cls: Any, package: str) -> list[Any]:
             parts.append((field.is_required(), field.validation_alias, field.metadata))
     for base in cls.__mro__:
         if _is_own(base.__module__, package):
-            parts.append(vars(base).get("__annotations__") or None)
+            parts.append(annotations_of(base) or None)
             code = (FunctionType, classmethod, staticmethod)
-            parts += [one for _, one in sorted(vars(base).items()) if isinstance(one, code)]
+            own = sorted(vars(base).items())
+            # `__annotate_func__` captures the whole class, with its line number.
+            parts += [one for name, one in own if isinstance(one, code) and "__annot" not in name]
     return parts
 
 

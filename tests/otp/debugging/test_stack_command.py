@@ -18,6 +18,7 @@ from otp.testing import eventually
 from otp.zygote import isolation
 from tests.otp.debugging import stuck_workers as w
 from tests.otp.programs import is_one_line
+from tests.support.forks import forks_with_threads
 
 long = pytest.mark.long
 PLAIN = otp.ChildSpec("w", w.Plain, shutdown="brutal_kill")
@@ -132,6 +133,7 @@ def test_a_node_without_the_file_gets_no_signal(stack, on_shared_node, monkeypat
 
 @long
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can change the user")
+@forks_with_threads
 def test_another_user_in_a_pid_namespace(stack, otp_start):
     if problem := isolation.problem():
         pytest.skip(problem)

@@ -35,5 +35,5 @@ def test_the_status_names_the_variable_of_an_unusable_state_folder(otp_start, tm
     tree = otp.Supervisor("shop", [otp.ChildSpec("web", command=["sleep", "1000"])])
     node = otp_start(tree, environ=environ(OTP_RUNS_DIR=f"{tmp_path}/file/state"))
     assert run_otp("stop", "--keep", "web", "--run-dir", node.run_dir).returncode == 1
-    (note,) = node.status().notes
-    assert note.endswith("OTP_RUNS_DIR")
+    (warning,) = node.status().warnings
+    assert warning.text.endswith("OTP_RUNS_DIR")

@@ -221,6 +221,8 @@ def test_a_forked_host_has_its_own_scripts(host):
         first = run(SHOP)
         assert call(first.sell)[:2] == (1, 1)
         run("")
+        import warnings
+        warnings.filterwarnings("ignore", "This process")  # it has the executor's thread
         if (child := os.fork()) == 0:
             first.rate = 2
             is_right = call(first.sell, first.Size.BIG) == (2, 1, None, True)

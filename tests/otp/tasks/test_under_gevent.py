@@ -29,6 +29,7 @@ SECONDS_MAX = 600
 @pytest.mark.parametrize("file", FILES)
 def test_under_gevent(file):
     command = ["-m", "gevent.monkey", "--module", "pytest", "-q", "-p", "no:cacheprovider"]
+    command += ["-W", "ignore:This process:DeprecationWarning"]  # gevent forks for a subprocess
     command += ["-k", f"not ({' or '.join(UNPATCHED)})"]
 
     done = run_python("-W", "default", *command, f"tests/otp/tasks/{file}", timeout=SECONDS_MAX)

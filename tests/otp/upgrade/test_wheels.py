@@ -114,7 +114,7 @@ def follow_the_guide(machine, port, database):
     (shop / "deploy.sh").write_text(recipe(PAGE, "git -C repo fetch"))
     machine.type("cd shop; sh deploy.sh")
 
-    tree = yaml.safe_load(recipe(PAGE, "production: true").replace("8000", str(port)))
+    tree = yaml.safe_load(recipe(PAGE, "release: current").replace("8000", str(port)))
     witness = {"id": "witness", "start": "witness:Witness"}
     tree["children"] = [postgres_in(database), *tree["children"], witness]
     # On a busy machine, three slow answers would restart gunicorn.

@@ -54,9 +54,9 @@ def test_a_later_pool_with_an_env_file_has_them(node, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
-def test_a_worker_of_another_user_does_not_have_them(node):
-    node.start_child("/", otp.ChildSpec("guest", Till, user="nobody"))
-    assert payments(node, "guest") == []
+def test_a_worker_of_another_user_does_not_start_without_them(node):
+    with pytest.raises(otp.SupervisorError, match=r"preload: .*till_cash"):
+        node.start_child("/", otp.ChildSpec("guest", Till, user="nobody"))
 
 
 @pytest.mark.long

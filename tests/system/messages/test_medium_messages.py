@@ -75,7 +75,8 @@ def test_a_busy_actor_takes_many_calls_at_once(node: otp.Node, size: int) -> Non
     asyncio.run(main())
 
 
-def test_a_mailroom_with_few_descriptors_loses_nothing(otp_start: Start) -> None:
+def test_a_mailroom_with_few_descriptors_loses_nothing(otp_start: Start, monkeypatch) -> None:
+    monkeypatch.setattr("otp.worker.windows.WINDOW", 1 << 40)  # as if there were many senders
     node = otp_start(TREE)
     holder = node.ref(Holder, "holder", timeout=60)
     pid = row(node, "root/holder").pid

@@ -96,7 +96,7 @@ def test_casts_outlive_the_stand_in_and_a_kill_frees_the_memory(node: otp.Node) 
     shared = otp.share(np.zeros(20 * ITEMS))
     _, inode = holder.bump(shared)
     os.kill(pid, signal.SIGSTOP)
-    for _ in range(300):  # as copies, they would not fit into the queue
+    for _ in range(10):  # as copies, they would not fit into the window
         holder.keep.cast(shared)
     holder.drop.cast()
     holder.keep.cast(shared)

@@ -57,7 +57,8 @@ def test_a_run_directory_that_turns_read_only(tmp_path):
     if subprocess.run(tried, capture_output=True, check=False).returncode:
         pytest.skip("this machine allows no namespaces")
     web = {"id": "web", "command": [sys.executable, "-c", NOTIFIES], "ready": "notify"}
-    tree = {"id": "root", "node": {"name": "shop"}, "children": [BYSTANDER, web]}
+    node = {"name": "shop", "logs": {"files": 0}}  # an open log would prevent the remount
+    tree = {"id": "root", "node": node, "children": [BYSTANDER, web]}
     (tmp_path / "tree.yaml").write_text(json.dumps(tree))
 
     with tempfile.TemporaryDirectory() as runs:

@@ -71,7 +71,7 @@ def test_a_node_stays_ready_without_peers_store_or_singleton(otp_disk_path):
         wait_for(port, *READY)
         nodes.stop("b")
         nodes.stop("c")
-        with closing(sqlite3.connect(otp_disk_path / "records", WAIT_SECONDS_MAX)) as store:
+        with closing(sqlite3.connect(otp_disk_path / "records", timeout=WAIT_SECONDS_MAX)) as store:
             store.execute("BEGIN EXCLUSIVE")
 
             def has_noticed():

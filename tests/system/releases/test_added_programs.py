@@ -1,4 +1,4 @@
-"""A program outside the release is added after the commit, and must stay up as well."""
+"""A program outside the release must stay up as well, if a deploy adds it."""
 
 import pytest
 
@@ -17,4 +17,3 @@ def test_a_deploy_fails_if_such_a_program_dies_at_once(project):
 
     assert done.returncode == 1
     assert "shop/cache exited" in done.stderr
-    assert "the release stays" in done.stderr

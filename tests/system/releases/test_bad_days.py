@@ -42,8 +42,9 @@ def block_web(project, **fields):
     (project.folder / "current/migrate.sh").write_text(GATED)
     project.stop()
     (project.folder / "fail").touch()  # so that `otp run -d` returns
-    assert project.otp("run", "-d").returncode == 0
+    done = project.otp("run", "-d")
     project.connect()
+    assert "will be retried" in done.stderr
     await_runs(project, 2)
 
 

@@ -146,7 +146,7 @@ def publish(project, version):
 
 def release_tree(port):
     """Returns the group `app` of "Run your programs", on which this guide builds, as a root."""
-    text = recipe("run-your-programs.md", "production: true").replace("8000", str(port))
+    text = recipe("run-your-programs.md", "release: current").replace("8000", str(port))
     tree = yaml.safe_load(text)
     del tree["node"]["alerts"]
     _redis, app = tree.pop("children")

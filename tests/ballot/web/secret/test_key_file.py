@@ -77,4 +77,6 @@ def test_a_kill_at_any_write_loses_no_key_and_leaves_no_copy(tmp_path, call):
         assert lost <= {"club/7"} and is_wiped(folder)
         if done.returncode >= 0:
             break
+    if number == 1 and call != "pwrite64":
+        pytest.skip(f"this build of SQLite does not use {call}")
     assert lost and number > 1, done.stderr
