@@ -29,8 +29,8 @@ from otp.core.system.fork_memory import OwnMemory
 from otp.core.system.safe_paths import folder, open_file, remove_file
 from otp.worker import number_settings, process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
+from otp.worker.exit_reasons import exception_reason
 from otp.worker.gen_server import From, GenServer, NoReply
-from otp.worker.loop import exception_reason
 from otp.worker.rights import Rights
 
 if TYPE_CHECKING:

@@ -22,12 +22,12 @@ from typing import Any
 from otp.core import pickling
 from otp.core.codec import encode
 from otp.core.imports.importer import find, hands_over
+from otp.core.protocol import frames
 from otp.core.protocol.frames import (
     CALL,
     CAST,
     DRAIN,
     INFO,
-    NO_HOOKS_CODE,
     PROBE,
     STATE_BYTES_MAX,
     AskForState,
@@ -164,4 +164,4 @@ def stop_without_hooks(payload: bytes) -> None:
     """Exits with NO_HOOKS_CODE if the class in a worker's payload lacks the hooks."""
     start = pickling.loads(payload)[0]
     if not hands_over(find(start) if isinstance(start, str) else start):
-        os._exit(NO_HOOKS_CODE)
+        os._exit(frames.NO_HOOKS_CODE)

@@ -13,7 +13,7 @@ import msgspec
 from otp.core.imports import importer
 from otp.core.protocol.frames import Spawn
 from otp.core.system.linux import is_confined
-from otp.worker.loop import crash_reason
+from otp.worker.exit_reasons import crash_reason
 from otp.zygote import debugger
 
 
@@ -27,8 +27,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     The modules in `reopened` leave something open, and may read `variables`. They must find the
     same files as in the zygote, so a worker imports them in the node's `folder`, as its user.
     `terminal` is for `breakpoint()`. `reasons` says why each module is not shared. Those in
-    `patching` apply gevent's patches, and those in `failed` have raised an error in the zygote.
-    `refusal` says why no worker may start.
+    `patching` apply gevent's patches. `refusal` says why no worker may start.
     """
 
     preload: tuple[str, ...] = ()
@@ -39,7 +38,6 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     terminal: str = ""
     reasons: dict[str, str] = {}
     patching: frozenset[str] = frozenset()
-    failed: frozenset[str] = frozenset()
     refusal: str = ""
 
     @property

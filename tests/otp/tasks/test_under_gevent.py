@@ -22,6 +22,8 @@ UNPATCHED = [
     "test_a_record_for_a_queue_or_buffer_of_both_processes_arrives_once",
 ]
 """Their executors run in other programs, which gevent has not patched."""
+WITH_ASYNCIO = ["test_the_node_of_an_asyncio_program"]
+"""In a patched program, a thread cannot wake an event loop: even `asyncio.to_thread` hangs."""
 SECONDS_MAX = 600
 
 
@@ -30,7 +32,7 @@ SECONDS_MAX = 600
 def test_under_gevent(file):
     command = ["-m", "gevent.monkey", "--module", "pytest", "-q", "-p", "no:cacheprovider"]
     command += ["-W", "ignore:This process:DeprecationWarning"]  # gevent forks for a subprocess
-    command += ["-k", f"not ({' or '.join(UNPATCHED)})"]
+    command += ["-k", f"not ({' or '.join(UNPATCHED + WITH_ASYNCIO)})"]
 
     done = run_python("-W", "default", *command, f"tests/otp/tasks/{file}", timeout=SECONDS_MAX)
 

@@ -158,6 +158,10 @@ def test_the_tree_of_the_guide_is_upgraded_under_load(where, wheels, database, m
 
     with under_load(port) as visitors, transaction(database):
         install(later_wheel, new)
+        if where == "another Python":  # the upgrade step for a child with another user
+            tree = yaml.safe_load((file := home / "shop/supervisors.yaml").read_text())
+            tree["children"][0]["inherit_env"] = True
+            file.write_text(yaml.safe_dump(tree))
         otp(new, f"upgrade --timeout {SECONDS_MAX}")
 
     assert pids(new) == before
