@@ -29,6 +29,8 @@ def explaining_start(arguments: argparse.Namespace, began: float, root: str = ""
             f"fix the cause, then use `otp restart {error.path}`",
             "`otp reload` applies an edited tree or `env_file`",
         ]
+        if root:  # a slow crash or stop outlasts the wait of `otp run`
+            remedies.append("if the node has given up by then, repeat `otp run -d`")
         attempt.record(error.path, error.cause, began, *([] if attempt.outcome else remedies))
         raise
     except NodeExited as error:

@@ -22,7 +22,8 @@ OVERLAY_REMEDY = (
 )
 RECORDS_LOST = "it was deleted, replaced, or restored from a backup, so no copy may take over"
 DATA_REMEDY = (
-    "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"
+    "check its `dir`, mount its volume, restore a backup, or accept the folder as it is with "
+    "`otp durable {} --init`"
 )
 
 DataState: TypeAlias = Literal["present", "other", "missing", "held"]

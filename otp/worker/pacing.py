@@ -31,9 +31,10 @@ MAILROOMS_MAX = 64
 def window_for(windows: Windows, to: str, message: Any) -> Window | None:
     """Returns the window of a cast. The messages of `otp` itself have none, so they never wait."""
     if isinstance(message, codec.Prepared):
-        if (pace := getattr(message, "pace", None)) is None:
+        try:
+            to = message.pace[0]  # type: ignore[attr-defined]
+        except AttributeError:
             return None
-        to = pace[0]
     elif type(message).__module__.startswith("otp."):
         return None
     return windows.by_address.get(to) or windows.open(to)

@@ -42,6 +42,9 @@ RECEIPT = encode(None)
 def weight_of(body: Any) -> int:
     """Returns what a cast counts against its window. `body` is `bytes` or a `LargeBody`."""
     size = len(body)
+    if size <= FULL_BYTES and type(body) is bytes:
+        return size + CAST_WEIGHT
+
     weight = size if size <= FULL_BYTES else FULL_BYTES + (size - FULL_BYTES) // DISCOUNT
     # Many casts may bring the same shared value, so each counts little.
     if type(body) is not bytes and hasattr(body, "file"):

@@ -115,6 +115,8 @@ def _callable(name: Name, function: typing.Callable, kind: str) -> Surface:
     found: Surface = {
         name: {"kind": f"async {kind}" if inspect.iscoroutinefunction(function) else kind}
     }
+    if isinstance(function, typing.NewType):  # only some versions of Python give it a signature
+        return found
     try:
         signature = inspect.signature(function)
     except TypeError, ValueError:  # such as an exception with the built-in constructor
