@@ -181,7 +181,7 @@ class StartFacts(Facts):
 
 
 def _is_text(hint: Any) -> bool:
-    """It goes by the words of the hint, since evaluating a postponed one runs the user's code."""
+    """Judges a hint by its words, since evaluating a postponed one runs the user's code."""
     written = hint if isinstance(hint, str) else annotationlib.type_repr(hint)
     words = {name.rpartition(".")[2] for name in re.findall(r"[\w.]+", written)}
     return not words.isdisjoint(_TEXTS) and words <= _TEXTS | _AROUND_TEXTS
