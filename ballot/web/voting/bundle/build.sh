@@ -1,5 +1,5 @@
 #!/bin/sh
-# Writes ../templates/envelopes.js from envelopes.js and its packages. It needs Node.js and npm.
+# Writes ../templates/envelopes.js from envelopes.js and its packages. It needs Node.js 26 and npm.
 set -eu
 cd "$(dirname "$0")"
 npm install --silent --no-package-lock --no-audit --no-fund
