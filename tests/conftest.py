@@ -23,7 +23,13 @@ from tests.support.background import restore_ignored_signals
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
 from tests.support.mistakes import MistakesFile
-from tests.support.orphans import describe, mark_session, stop_site_node, survivors
+from tests.support.orphans import (
+    describe,
+    is_helper_of_python,
+    mark_session,
+    stop_site_node,
+    survivors,
+)
 from tests.support.shared_node import Grow, SharedNode
 
 if TYPE_CHECKING:
@@ -92,7 +98,7 @@ def no_orphans() -> Iterator[None]:
     yield
     SHARED_CHROMIUM.close()
     stop_site_node()
-    left = survivors(mark)
+    left = [process for process in survivors(mark) if not is_helper_of_python(process)]
     report = [describe(process) for process in left]
     for process in left:
         with contextlib.suppress(psutil.NoSuchProcess):

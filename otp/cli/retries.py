@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from posixpath import dirname
 
 from otp.cli.command import connection_to
@@ -14,7 +14,8 @@ from otp.client.control.start_check import NodeExited, NotUp, retry_notes
 from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.paths import is_in_any
-from otp.core.requests import NodeInfo, ProcessInfo
+from otp.core.requests import GetDeclared, NodeInfo, ProcessInfo
+from otp.core.tree import walk
 
 
 @contextmanager
@@ -29,13 +30,22 @@ def explaining_start(arguments: argparse.Namespace, began: float, root: str = ""
             f"fix the cause, then use `otp restart {error.path}`",
             "`otp reload` applies an edited tree or `env_file`",
         ]
-        if root:  # a slow crash or stop outlasts the wait of `otp run`
+        if root and _may_give_up(attempt.run_dir, error.path):
             remedies.append("if the node has given up by then, repeat `otp run -d`")
         attempt.record(error.path, error.cause, began, *([] if attempt.outcome else remedies))
         raise
     except NodeExited as error:
         attempt.record(root, str(error), began)
         raise
+
+
+def _may_give_up(run_dir: str, path: str) -> bool:
+    """Whether a crash of this child can end a new node, after `otp run` has ceased to wait."""
+    with suppress(OtpError, OSError, EOFError), connection_to(run_dir) as control:
+        tree = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+        above = (one for at, _, one in walk(tree, f"{tree.id}/") if is_in_any(path, [at]))
+        return not any(one.give_up for one in above)
+    return True
 
 
 def notes_after_reload(run_dir: str, changes: Sequence[DiffLine]) -> list[str]:

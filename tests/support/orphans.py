@@ -28,6 +28,14 @@ def stop_site_node() -> None:
         site_node.NODE.stop()
 
 
+def is_helper_of_python(process: psutil.Process) -> bool:
+    """Whether `multiprocessing` has started it for this process. It ends when that does."""
+    with suppress(psutil.NoSuchProcess):
+        is_helper = "from multiprocessing." in " ".join(process.cmdline())
+        return is_helper and process.ppid() == os.getpid()
+    return False
+
+
 def mark_session() -> str:
     """Mark this process's environment, and so all children from now on; the mark is the result.
 

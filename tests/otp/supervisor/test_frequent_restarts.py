@@ -140,4 +140,5 @@ def test_workers_that_recycle_do_not_count(otp_start):
     with otp.Executor(node=node, pool="pool") as executor:
         for number in range(8):
             assert executor.submit(abs, -number).result() == number
-    assert node.status().is_all_well
+    found = node.status()  # the last worker may be restarting now
+    assert not (found.warnings or found.notes)
