@@ -147,7 +147,8 @@ class History(LogHistory):
         if not request.seen <= answer.position <= len(self):
             raise Violation(f"{answer}, but the reader has seen {request.seen}")
         figures = self.figures[self.versions[answer.position]]
-        if msgspec.msgpack.decode(answer.value, type=Figures) != figures:
+        # In a simulation, the value is still encoded. A real client gets it decoded.
+        if msgspec.msgpack.decode(msgspec.msgpack.encode(answer.value), type=Figures) != figures:
             raise Violation(f"{answer}, but the figures were {figures}")
 
     def check_order(self) -> None:
