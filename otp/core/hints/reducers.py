@@ -40,6 +40,7 @@ class HintReducer:
             if (alias := self._aliases.get(obj)) is not None:
                 return _parameter_of, (alias, alias.__type_params__.index(obj))
             return _reduce_parameter(obj)
+        # Both hold whole namespaces, with caches and other values that cannot be pickled.
         if kind is typing.ForwardRef and has_scope(obj):
             try:
                 return operator.getitem, ([obj.evaluate()], 0)
