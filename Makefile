@@ -126,7 +126,7 @@ $(READY): $(VENV) pyproject.toml requirements.lock
 
 .venv/.installed-bench: $(READY)
 	@$(INSTALL) -e '.[bench]' && touch $@ \
-		|| echo 'supervisord, circus and gunicorn could not be installed: no figures of theirs' >&2
+		|| echo 'the peers of the benchmarks could not be installed: no figures of theirs' >&2
 
 # In a folder of its own, because it brings setproctitle, which would rename gunicorn's processes.
 .venv/.installed-mutmut: $(READY)
@@ -249,6 +249,7 @@ soak: $(READY)
 		|| failed="$$failed commits"; \
 	$(BIN)/python -m tests.otp.upgrade.random_kills --seed $$seed --kills $(SOAK_UPGRADES) \
 		|| failed="$$failed upgrade-kills"; \
+	$(BIN)/python -m tests.otp.upgrade.every_step --seed $$seed || failed="$$failed upgrade-steps"; \
 	$(BIN)/python -m tests.otp.upgrade.planted_exceptions || failed="$$failed upgrade-exceptions"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
@@ -309,6 +310,7 @@ simulate: $(READY)
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SEEDS)
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user shards
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user sleepers
+	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user jobs
 	$(BIN)/python -m tests.simulation.cluster --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS)
 
 chaos: $(READY)

@@ -193,7 +193,7 @@ children:
         start: "ballot.actors.journal:Journal"
         args:
           folder: "${BALLOT_RUN}/journal"
-          data_dir: "${BALLOT_DATA}"
+          copies_dir: "${BALLOT_DATA}"
           enabled: "${BALLOT_JOURNAL:-on}"
           copies: "${BALLOT_COPIES:-5}"
         backoff: {initial: 1s}
@@ -215,7 +215,7 @@ children:
   - id: manager
     start: "ballot.cluster.manager:Manager"
     args:
-      data_dir: ${BALLOT_DATA}
+      copies_dir: ${BALLOT_DATA}
       token_file: ${BALLOT_TOKEN}
       id: "${BALLOT_ID:-}"
       copies: ${BALLOT_COPIES:-5}

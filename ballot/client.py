@@ -20,8 +20,10 @@ from weakref import WeakValueDictionary
 import msgspec
 
 import otp
-from ballot.cluster.versions import level_of, node_version, site_version, upgrade_first
+from ballot.cluster.versions import EDITION, level_of, site_version, upgrade_first
 from ballot.election import messages as m
+from ballot.election.edition import needs_edition, with_edition
+from ballot.election.method_rules import completed, ignored_problem
 from ballot.election.projections import SUMMARY, Figures
 from ballot.installation import CallAddress
 from ballot.outages import Outage
@@ -169,6 +171,8 @@ class Elections:
         self._requests: dict[str, int] = {}  # since the last error, by key, until there is a lane
         self._calls: set[asyncio.Task[None]] = set()
         self._outages: WeakValueDictionary[tuple[str, str | None], Outage] = WeakValueDictionary()
+        self._under_way = 0  # requests
+        self._is_closed = False
         self.retries = 0
 
     async def __aenter__(self) -> Elections:
@@ -179,10 +183,16 @@ class Elections:
 
     def close(self) -> None:
         """Closes the client's connections. Leaving an `async with` block does this for you."""
+        self._is_closed = True
         for key in list(self._lanes):
             self._disconnect(key)
         for client in self._clients:
             client.close()
+
+    def _close_after_last(self) -> None:
+        """Closes what a request has opened since `close`, such as one whose sibling has raised."""
+        if self._is_closed and not (self._under_way or self._calls):
+            self.close()
 
     async def command(
         self, command: m.Command, *, timeout: float = COMMAND_SECONDS_MAX
@@ -192,7 +202,35 @@ class Elections:
         The client retries while a node or the writer is unavailable, and raises `CommandTimeout` if
         there is still no reply after `timeout` seconds. Concurrent commands for the same election
         are sent together. If a node is too old for the command, it is refused as `older_version`.
+
+        A new election gets the rules of its method, except those that you have set. If its count
+        would ignore one of your rules, it is refused as `bad_definition`.
         """
+        if isinstance(command, m.CreateElection):
+            given = command.definition
+            definition = msgspec.structs.replace(given, contest=completed(given.contest))
+            (definition,) = await self.in_newest_edition([definition], timeout=timeout)
+            if problem := ignored_problem(definition):
+                return m.Refused("bad_definition", f"{command.key}: {problem}")
+            command = msgspec.structs.replace(command, definition=definition)
+        return await self.send(command, timeout=timeout)
+
+    async def in_newest_edition(
+        self, questions: Sequence[m.Definition], *, timeout: float = COMMAND_SECONDS_MAX
+    ) -> list[m.Definition]:
+        """Returns the questions of a new vote with `edition`, if all nodes and sites can read it.
+
+        A vote that would otherwise be miscounted always gets it, and so waits for their upgrade.
+        """
+        is_needed = any(needs_edition(each.contest) for each in questions)
+        if is_needed or await self.check_versions(EDITION, timeout=timeout) is None:
+            return [with_edition(each) for each in questions]
+        return list(questions)
+
+    async def send(
+        self, command: m.Command, *, timeout: float = COMMAND_SECONDS_MAX
+    ) -> m.Recorded | m.Refused:
+        """Like `command`, but leaves a definition as it is. Use it for one that is complete."""
         if (refused := await self.check_versions(command, timeout=timeout)) is not None:
             return refused
         encoded = _encode(command)
@@ -215,8 +253,8 @@ class Elections:
         nodes = sorted(await self._retry("", self._running, timeout))
 
         async def is_old(node: str) -> bool:
-            with contextlib.suppress(*RETRYABLE):
-                return node_version(await self.node_info(node)).level < level
+            with contextlib.suppress(*RETRYABLE, otp.WrongVersion):
+                return (await self.node_info(node)).level < level
             return False
 
         async def is_old_site(url: str) -> bool:
@@ -357,7 +395,7 @@ class Elections:
         """
         from ballot.cluster.records import CoordinationError  # most programs never need it
 
-        with contextlib.suppress(*RETRYABLE, CoordinationError, otp.Undecodable):
+        with contextlib.suppress(*RETRYABLE, CoordinationError):
             known = await self._ask(f"{MANAGER}@{node}", GetKnownRecords(), through, seconds)
             record = dict(known.records).get(key)
             if record is not None and record.asleep is None and node in record.members:
@@ -382,7 +420,9 @@ class Elections:
         reason_known = False
         seconds = ATTEMPT_SECONDS
         timeouts = 0
+        too_far: set[int] = set()
         probing: Outage | None = None
+        self._under_way += 1
         try:
             for node in itertools.count(self._node):
                 remaining = deadline - time.monotonic()
@@ -402,6 +442,11 @@ class Elections:
                     timeouts += 1
                     if timeouts % len(self._clients) == 0:
                         seconds = min(2 * seconds, ATTEMPT_SECONDS_MAX)
+                except otp.WrongVersion:
+                    too_far.add(node % len(self._clients))
+                    if len(too_far) == len(self._clients):
+                        raise
+                    continue
                 except RETRYABLE as error:
                     last = error.limit if isinstance(error, otp.Overloaded) else str(error)
                 self._disconnect(key)
@@ -416,6 +461,8 @@ class Elections:
         finally:
             if probing is not None:
                 probing.leave()
+            self._under_way -= 1
+            self._close_after_last()
         raise CommandTimeout(key=key, seconds=timeout, last=last)
 
     # ------------------------------------------------------------ commands that are sent together
@@ -428,10 +475,14 @@ class Elections:
             queue = self._queues[place] = _Queue()
             task = asyncio.create_task(self._call(place, queue))  # runs after this turn
             self._calls.add(task)
-            task.add_done_callback(self._calls.discard)
+            task.add_done_callback(self._call_ended)
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         queue.add(encoded, answer, seconds)
         return answer
+
+    def _call_ended(self, task: asyncio.Task[None]) -> None:
+        self._calls.discard(task)
+        self._close_after_last()
 
     async def _call(self, place: tuple[str, int], queue: _Queue) -> None:
         if self._queues.get(place) is queue:
@@ -460,7 +511,7 @@ class Elections:
 
     async def _connect(self, key: str) -> None:
         """Opens a lane to the writer of an election, over the writer's node if possible."""
-        with contextlib.suppress(*RETRYABLE):
+        with contextlib.suppress(*RETRYABLE, otp.WrongVersion):
             to, request = otp.Via(GROUP, key), GetCopy(key)
             writer = await self._ask(to, request, self._node, ATTEMPT_SECONDS)
             known = writer.node in self._names
@@ -513,12 +564,9 @@ class Elections:
         """
         return await self._ask_once(COORDINATION, GetChanges(since, noticed))
 
-    async def node_info(self, node: str) -> NodeInfo | None:
-        """The abilities of a node, or None for an older version. Raises like `copy`."""
-        try:
-            return await self._ask_once(f"{MANAGER}@{node}", GetNodeInfo())
-        except otp.Undecodable:
-            return None
+    async def node_info(self, node: str) -> NodeInfo:
+        """Returns the version and the abilities of a node. Raises like `copy`."""
+        return await self._ask_once(f"{MANAGER}@{node}", GetNodeInfo())
 
     async def running_nodes(self) -> frozenset[str]:
         """The names of the nodes that run, as one of them sees it. Raises like `copy`."""

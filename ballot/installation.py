@@ -27,6 +27,7 @@ class Installation(msgspec.Struct, frozen=True, kw_only=True):
     - name: the organisation, as pages and mails call it
     - lists_votes: whether the site names votes that a visitor has not asked for
     - local: names of communities, each with the address at which this machine reaches its site
+    - key_dir: where a single server keeps its working keys; without it, they are in its own folder
     """
 
     alone: bool = False
@@ -34,6 +35,7 @@ class Installation(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     lists_votes: bool = True
     local: tuple[tuple[str, str], ...] = ()
+    key_dir: str = ""
 
     def calls(self, sites: Mapping[str, str]) -> dict[str, CallAddress]:
         """Returns where this machine calls the sites that have these addresses in links.

@@ -113,7 +113,7 @@ class GetNodeLogs(otp.Request[list[NodeLog]], frozen=True):
 class GetLogKeys(otp.Request[list[str]], frozen=True):
     """Returns the elections of which a node has a log; with `key`, this one or none.
 
-    Send it to the journal of the node; older versions do not know it.
+    Send it to the journal of the node.
     """
 
     key: str = ""
@@ -153,7 +153,7 @@ class MaySleep(otp.Request[tuple[str, ...] | None], frozen=True):
 class GetKnownRecords(otp.Request[Changes], frozen=True):
     """Returns the records and nodes that a manager knows. It has them without the record store.
 
-    They may be late; older versions do not know this request.
+    They may be late.
     """
 
 
@@ -243,7 +243,7 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
       nothing if there is none; None for a code that does not entitle to a ballot. It is
       `ON_PAPER` for who votes on paper
     - mailings: the command ids of the last mails to members, the oldest first. So a site knows
-      which of its requests were carried out. Older versions have none
+      which of its requests were carried out
     """
 
     status: Status
@@ -258,7 +258,7 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
     """What has changed about them since the sealing."""
     paper_ballots: PaperBallots = msgspec.field(default_factory=PaperBallots, name="slips")
     invalid: tuple[bytes, ...] = ()
-    """The requested codes whose ballots were declared invalid. Older versions send none."""
+    """The requested codes whose ballots were declared invalid."""
 
 
 class GetOffice(otp.Request[OfficeStatus | m.Refused | m.Retry], frozen=True):
@@ -328,21 +328,18 @@ def reply_to_all(request: ClientRequest, sender: Caller, answer: m.Answer) -> No
 
 
 class NodeInfo(msgspec.Struct, frozen=True):
-    """The version of a node, and its clock in ms since 1970. See `ballot.cluster.versions`.
-
-    Nodes of version 0.1.0 do not report `version` and `level`, and the first ones no `events`.
-    """
+    """The version of a node, and its clock in ms since 1970. See `ballot.cluster.versions`."""
 
     rolls: tuple[str, ...]
     """The values of `Definition.roll` that it knows."""
     now: int
     events: tuple[str, ...] = ()
     """The kinds of events that it knows."""
-    version: str = "0.1.0"
+    version: str = "unknown"
     level: int = 0
     certificate_expires_at: float = 0
     """In seconds since 1970; 0 without a certificate."""
 
 
 class GetNodeInfo(otp.Request[NodeInfo], frozen=True):
-    """Returns the version of a node. Send it to its manager; the oldest ones do not know it."""
+    """Returns the version of a node. Send it to its manager."""

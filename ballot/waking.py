@@ -49,8 +49,8 @@ def may_wake(server: otp.GenServer, key: str, record: Record, then: Callable[[bo
                 then(decided())
 
     def manager_replied(node: str, has_copy: bool, error: Exception | None) -> None:
-        if error is not None:  # an older version cannot tell, and would not refill either
-            count("copy" if isinstance(error, otp.Undecodable) else "later")
+        if error is not None:
+            count("later")
         elif has_copy:
             count("copy")
         else:

@@ -41,6 +41,7 @@ BENCHMARKS: Final = (
         "pools",
         "all_workers",
         "restart_cost",
+        "reloads",
         "sizes",
         "age",
     ),

@@ -1,7 +1,9 @@
-"""Ballots per second and the time of a single one: compared with NATS, and without the journal.
+"""Ballots per second and the time of a single one: on disk, beside NATS, and without the journal.
 
-NATS JetStream has five replicas, and makes the same promise as an election. Its rows need
-`nats-server`. All measurements of a row alternate, and each row is a ratio of medians.
+The part `disk` compares the default, in which each copy waits for the disk, with copies in RAM. The
+others ask for copies in RAM. So does NATS JetStream: it has five replicas in memory, and then makes
+the same promise as an election. Its rows need `nats-server`. All measurements of a row alternate,
+and each row is a ratio of medians.
 """
 
 from __future__ import annotations
@@ -9,10 +11,20 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import ExitStack
+from itertools import product
 from typing import Final
 
 from ballot.cluster.node import ClusterError
-from benchmarks.report import Results, at_least_times, at_most_times, not_installed, percentile, run
+from benchmarks.durable.single import on_disk
+from benchmarks.report import (
+    Results,
+    Row,
+    at_least_times,
+    at_most_times,
+    not_installed,
+    percentile,
+    run,
+)
 from benchmarks.support import nats
 from benchmarks.support.clusters import INFLIGHT, Bench, new_cluster, per_second
 
@@ -71,6 +83,30 @@ def measure_nats(quick: bool) -> Results:
     ]
 
 
+def measure_disk(quick: bool) -> Results:
+    """Elections with their copies on the disk and in RAM, in turn."""
+    pairs, seconds = _pairs_and_seconds(quick)
+    rates: Times = {}
+    with (
+        on_disk() as folder,
+        new_cluster(kept_dir=folder / "cluster", data_dir=None) as default,
+        new_cluster() as in_ram,
+    ):
+        benches = {"disk": Bench(default), "ram": Bench(in_ram)}
+        for bench in benches.values():
+            bench.load(INFLIGHT, seconds, all_nodes=True)  # the first commands are slow
+        for _, inflight, name in product(range(pairs), (1, INFLIGHT), benches):
+            times = benches[name].load(inflight, seconds, all_nodes=True)
+            rates.setdefault(f"{name}_{inflight}", []).append(per_second(times))
+    medians = {name: percentile(values, 0.5) for name, values in rates.items()}
+    one, many = ([medians[f"{name}_{n}"] for name in benches] for n in (1, INFLIGHT))
+    title = "election on disk: {} in flight; floor: in RAM"
+    return {"disk_commands_s": rates}, [
+        Row(title.format("one"), "ms", 1e3 / one[0], 1e3 / one[1]),
+        Row(title.format(INFLIGHT), "/s", many[0], many[1]),
+    ]
+
+
 def measure_journal(quick: bool) -> Results:
     """Elections with the journal and without it."""
     pairs, seconds = _pairs_and_seconds(quick)
@@ -80,7 +116,7 @@ def measure_journal(quick: bool) -> Results:
     return {"journal_commands_s": rates}, [at_least_times(title, "/s", with_it, without, 0.95)]
 
 
-PARTS: Final = {"nats": measure_nats, "journal": measure_journal}
+PARTS: Final = {"disk": measure_disk, "nats": measure_nats, "journal": measure_journal}
 
 
 def _pairs_and_seconds(quick: bool) -> tuple[int, float]:

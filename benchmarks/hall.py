@@ -25,8 +25,8 @@ from urllib.parse import urlencode, urlsplit
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
 from ballot.files.export import folder as directory
-from ballot.report.stages import STAGES
 from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_states import STATES
 from benchmarks.report import Results, Row, at_least, at_most, percentile, run
 from benchmarks.support.clusters import BASE_PORT, FREE_BYTES_MIN
 from benchmarks.votes import connect, open_election
@@ -68,7 +68,7 @@ class Phone:
     def open(self) -> bool:
         """Opens the link. Returns whether the member sees the ballot."""
         page, status = self._page(), self._page({"code": self._code, "action": "status"})
-        return 'name="code"' in page and STAGES["open"].missing in status
+        return 'name="code"' in page and STATES["no ballot"].while_open in status
 
     def vote(self, candidate: str) -> bool:
         """Checks and casts a ballot. Returns whether it is in the box."""

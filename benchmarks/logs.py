@@ -4,7 +4,8 @@ The program writes lines of 90 bytes. The figure is the CPU time of the program 
 from the first line to the last one in the log file. Without load on the machine, the program needs
 about this time to write. otp and supervisord run in turn, so that other load affects both.
 
-The last row is the CPU time of `otp logs PATH` in a folder with the logs of many children.
+The last rows are the CPU time of `otp logs PATH` in a folder with the logs of many children, and
+the CPU time and peak memory of `otp logs --since 1h` for 100 MB of logs.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ import otp
 from benchmarks.report import (
     Results,
     Row,
+    at_most,
     at_most_times,
     not_installed,
     percentile,
@@ -36,12 +38,17 @@ from benchmarks.report import (
 )
 from benchmarks.support.cpu import own_seconds
 from benchmarks.support.programs import SHUTDOWN_S_MAX, installed
+from otp.telemetry.log_format import json_line, json_prefix
 
 TEXT_TARGET_RATIO: Final = 2.5
 JSON_TARGET_RATIO: Final = 6.0
 READ_TARGET_RATIO: Final = 4.0
 CHILDREN_MANY, CHILDREN_FEW = 500, 3
 LINES_PER_CHILD: Final = 500
+PERIOD_BYTES: Final = 100_000_000
+PERIOD_CHILDREN: Final = 20
+PERIOD_TARGET_S: Final = 3.0
+PERIOD_TARGET_MIB: Final = 60.0
 READ_S_MAX: Final = 60.0
 BYTES: Final = 20_000_000
 ROUNDS, ROUNDS_QUICK = 7, 3
@@ -63,6 +70,12 @@ with open(sys.argv[2]) as gate:
         os.write(1, b"the end\\n")
 time.sleep(1000000)
 """
+MEASURED: Final = """
+import atexit, runpy, sys
+atexit.register(lambda: sys.stderr.write(open("/proc/self/status").read()))
+runpy.run_module("otp", run_name="__main__")
+"""
+"""Runs `otp`, and prints its peak memory. `getrusage` would include the size of the parent."""
 SUPERVISORD: Final = """
 [supervisord]
 nodaemon=true
@@ -169,6 +182,43 @@ def reading_row(quick: bool) -> Row:
     return at_most_times(question, "ms", many, few, READ_TARGET_RATIO)
 
 
+def _write_period(folder: str) -> None:
+    """Writes `PERIOD_BYTES` of logs, whose children take turns within the last half hour."""
+    began = time.time() - 1800
+    for number in range(PERIOD_CHILDREN):
+        at = began + number / 1000
+        with Path(folder, f"root@p{number}.log").open("wb") as file:
+            while file.tell() < PERIOD_BYTES / PERIOD_CHILDREN:
+                at += 0.05
+                prefix = json_prefix(at, "n", f"root/p{number}", "stdout")
+                file.write(json_line(prefix, LINES["ASCII"]))
+
+
+def period_rows(quick: bool) -> list[Row]:
+    """Measures `otp logs --since 1h`."""
+    seconds = []
+    mebibytes = []
+    with tempfile.TemporaryDirectory(prefix="bench") as folder:
+        _write_period(folder)
+        command = [sys.executable, "-c", MEASURED, "logs", "--dir", folder, "--since", "1h"]
+        for _ in range(1 if quick else ROUNDS):
+            with Path(folder, "output").open("wb") as output:
+                before = resource.getrusage(resource.RUSAGE_CHILDREN)
+                done = subprocess.run(
+                    command, stdout=output, stderr=subprocess.PIPE, timeout=READ_S_MAX, check=True
+                )
+                after = resource.getrusage(resource.RUSAGE_CHILDREN)
+                assert output.tell() > PERIOD_BYTES / 3, "it has printed the lines"
+            seconds.append(after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
+            mebibytes.append(int(done.stderr.partition(b"VmHWM:")[2].split()[0]) / 1024)
+
+    question = "otp logs --since 1h for 100 MB"
+    return [
+        at_most(f"{question}, CPU time", "s", percentile(seconds, 0.5), PERIOD_TARGET_S),
+        at_most(f"{question}, peak memory", "MiB", max(mebibytes), PERIOD_TARGET_MIB),
+    ]
+
+
 def measure(quick: bool) -> Results:
     """Runs all measurements."""
     figures: dict[str, object] = {"bytes": BYTES}
@@ -193,7 +243,7 @@ def measure(quick: bool) -> Results:
                 rows.append(at_most_times(question, "ms", median[format], floor, most))
             else:
                 rows.append(Row(question, "ms", median[format]))
-    return figures, [*rows, reading_row(quick)]
+    return figures, [*rows, reading_row(quick), *period_rows(quick)]
 
 
 def main() -> None:

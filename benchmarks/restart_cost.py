@@ -19,12 +19,14 @@ import psutil
 
 import otp
 from benchmarks.cost.__main__ import environ_for
-from benchmarks.executor_cost.__main__ import RELEASED, RELEASED_COMMIT, START_S_MAX
+from benchmarks.executor_cost.__main__ import START_S_MAX
 from benchmarks.report import Results, Row, at_most_times, not_installed, repeats, run
 from benchmarks.support.cpu import own_seconds
 from benchmarks.support.floors import one_core
 from benchmarks.support.versions import packages
 
+RELEASED, RELEASED_COMMIT = "otp 0.9.0", "b02f575b"
+"""This program controls both nodes, so it must be the previous release."""
 TARGET: Final = 1.03
 ROUNDS, ROUNDS_QUICK = 7, 1
 TURNS: Final = 30  # in each round

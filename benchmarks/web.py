@@ -105,7 +105,9 @@ async def first_ballot(cluster: Cluster) -> None:
 def start_seconds(web: bool) -> float:
     """Returns how long it takes from the start of a cluster to its first ballot."""
     started = perf_counter()
-    with Cluster(base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=web) as cluster:
+    with Cluster(
+        base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=web, list_votes=True
+    ) as cluster:
         asyncio.run(first_ballot(cluster))
         return perf_counter() - started
 
@@ -138,7 +140,9 @@ def ballots_per_second(pairs: int, seconds: float) -> dict[str, list[float]]:
     """Measures a cluster with four sites and an open browser, and one without, in turn."""
     rates: dict[str, list[float]] = {"with": [], "without": []}
     with (
-        Cluster(base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=True) as shown,
+        Cluster(
+            base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=True, list_votes=True
+        ) as shown,
         Cluster(base_port=BASE_PORT + 100, free_bytes_min=FREE_BYTES_MIN) as plain,
     ):
         shown.sites.join()
@@ -214,7 +218,9 @@ def measure(quick: bool) -> Results:
         for _ in range(repeats(STARTS_QUICK) if quick else STARTS)
     ]
     with_sites, without = (percentile(each, 0.5) for each in zip(*starts, strict=True))
-    with Cluster(base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=True) as cluster:
+    with Cluster(
+        base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=True, list_votes=True
+    ) as cluster:
         asyncio.run(vote(cluster))
         cluster.sites.join()
         client = Client(cluster.sites.urls[SITE])

@@ -17,9 +17,9 @@ groups:
           summary: "{{ $labels.instance }} is not responding"
           action: "Start it within five minutes, or its copies will be rebuilt on other nodes."
       - alert: ElectionWithoutWriter
-        # A sleeping election needs no writer. Older nodes do not report sleeping elections.
+        # A sleeping election needs no writer.
         expr: >-
-          max(ballot_elections - (ballot_sleeping_elections or 0 * ballot_elections))
+          max(ballot_elections - ballot_sleeping_elections)
           - (sum(ballot_writer) or vector(0)) > 0
         for: 1m
         labels: {severity: critical}
@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not written its journal for {{ $value | humanizeDuration }}"
-          action: "Check the disk: it is full or slow. Elections continue in the meantime."
+          action: "Check the disk: it is full or slow. An election stops if three of its nodes cannot write."
       - alert: JournalMissing
         expr: up{job="ballot"} == 1 unless on (instance) ballot_journal_saved_at
         for: 5m

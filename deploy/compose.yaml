@@ -9,7 +9,6 @@ name: ballot
 x-node: &node
   image: ballot
   build: {context: .., dockerfile: deploy/Containerfile}
-  shm_size: 1g
   stop_grace_period: 1m
   restart: unless-stopped
   volumes:

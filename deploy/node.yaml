@@ -5,8 +5,9 @@ address: MI-A-1.ballot.example.org:7400
 listen: 0.0.0.0:7400
 tls: {ca: ca.pem, cert: node.pem, key: node.key}
 token_file: officer.token
-# For Prometheus on another machine. Allow only that machine through your firewall.
-metrics: 0.0.0.0:9464
+# The metrics name every running election, and have no password. To let Prometheus on another
+# machine read them, follow "Protect the metrics" in docs/elections/maintenance.md.
+metrics: 127.0.0.1:9464
 # Final or void elections older than this sleep when they are idle. A request wakes them.
 sleep_after: 21d
 sleep_idle: 10m

@@ -220,7 +220,7 @@ PHONE: ViewportSize = {"width": 360, "height": 900}
 def cluster(folder: str) -> Iterator[Callable[..., str]]:
     """Runs `ballot cluster` with its sites. Yields a function for the other commands."""
     ballot = [sys.executable, "-m", "ballot"]
-    command = [*ballot, "cluster", "--run-dir", folder]
+    command = [*ballot, "cluster", "--temporary", "--list-votes", "--run-dir", folder]
 
     def run(*words: str) -> str:
         done = [*ballot, *words, "--run-dir", folder]

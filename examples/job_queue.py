@@ -9,6 +9,8 @@ starts as many as it needs.
 When a worker crashes, its supervisor restarts it, and the queue gives its job to another worker.
 After three attempts, the queue gives up on the job. All other jobs are done at least once. A job
 is done twice if its worker crashes before reporting the result, so jobs should be idempotent.
+
+This shows monitors, and keeps its jobs only in memory. For real jobs, copy background_jobs.py.
 """
 
 from __future__ import annotations

@@ -188,6 +188,7 @@ RULES = {
     "max_score?": range(1, MAX_SCORE + 1), "finalist_ties?": {"match-ups"},
     "first_preference_required?": bool, "majorities?": [str], "quorums?": [str],
     "casting_vote?": {"after-majorities"}, "min_turnout?": str, "bloc?": bool,
+    "vacant_seats?": bool,
 }
 CANDIDATE = {
     "id": str, "name": str, "party~": str, "write_in": bool, "none_of_the_above": bool,
@@ -204,7 +205,7 @@ CODES = {
     "long_about?": bool, "small_box?": {"set-aside"}, "paper_totals?": bool,
 }
 ELECTION = {
-    "format": {f"ballot-election/{number}" for number in (1, 2, 3, 4, 5)},
+    "format": {f"ballot-election/{number}" for number in (1, 2, 3, 4, 5, 6)},
     "id": str, "title": str, "contest": CONTEST,
     "ballots": {"file": str, "kind": str, "count": NATURAL},
     "eligible~": NATURAL, "lot": str, "codes?": CODES, "slips?": NATURAL, "set_aside?": NATURAL,
@@ -369,6 +370,8 @@ def read_lines(files: dict[str, bytes], name: str, shape: Json) -> Iterator[tupl
 def read_election(data: bytes) -> Json:
     document = parse(data, "election.json")
     election: Json = shaped(document, ELECTION, "election.json")
+    if election["format"] == "ballot-election/6":
+        election["edition"] = shaped(document.get("edition"), range(2, 3), "election.json: edition")
 
     # Other unknown fields are ignored, but a rule could change the count.
     if unknown := without(document["contest"]["rules"], (key.rstrip("?~") for key in RULES)):
@@ -394,6 +397,7 @@ class Contest:
             f"a contest needs 1 to {MAX_CANDIDATES} candidates",
         )
 
+        self.options = [c for c, each in self.candidates.items() if each["none_of_the_above"]]
         self.max_score: int = self.rules.get("max_score", 5)
         self.max_ranks: int = fields["max_ranks"] or MAX_RANKS
         self.max_choices: int = fields["max_choices"] or (
@@ -426,14 +430,21 @@ class Contest:
                 "a rule does not fit Meek's method",
             )
 
+    def validate_edition(self, has_edition: bool) -> None:
+        default = self.rules.get("default_option") if self.method == "schulze" else None
+        due = has_edition and self.seats > 1 and set(self.options) - {default}
+        expect(
+            self.rules.get("vacant_seats") is (True if due else None),
+            "the rule vacant_seats does not fit this contest",
+        )
+
     def validate_changes(self, changes: Json) -> None:
         withdrawn = changes.get("withdrawn", [])
         changed = {*withdrawn, *(entry["id"] for entry in changes.get("names", []))}
         expect(changed <= self.candidates.keys(), "a change names an unknown candidate")
         expect(not changed or self.method != "motion", "a motion cannot be changed")
 
-        people = {c for c, fields in self.candidates.items() if not fields["none_of_the_above"]}
-        people -= {self.rules.get("default_option", "")}
+        people = self.candidates.keys() - {*self.options, self.rules.get("default_option", "")}
         expect(len(set(withdrawn)) == len(withdrawn), "a candidate withdrew twice")
         expect(not withdrawn or set(withdrawn) < people, "an option that must remain was withdrawn")
 
@@ -530,6 +541,7 @@ class Export:
         self.election = read_election(files["election.json"])
         self.contest = Contest(self.election["contest"])
         self.contest.validate_rules()
+        self.contest.validate_edition("edition" in self.election)
         self.contest.validate_changes(self.election.get("changes", {}))
 
         self.codes: Json = self.election.get("codes", {})
@@ -613,7 +625,10 @@ class Export:
             "secrecy": secrecy,
             "roll": roll,
         }
-        return sha256(msgpack(definition | self.codes))
+        definition |= self.codes
+        if "edition" in self.election:
+            definition["edition"] = self.election["edition"]
+        return sha256(msgpack(definition))
 
     def basis(self) -> Json:
         lines = b"".join(
@@ -642,6 +657,10 @@ class Count:
         self.contest = export.contest
         self.rules = export.contest.rules
         self.candidates = [c for c in export.contest.candidates if c not in withdrawn]
+        self.options = export.contest.options if self.rules.get("vacant_seats") else []
+        # Each option and each copy so far, with the option's id and its own number.
+        self.copies = {option: (option, 1) for option in self.options}
+        self.next_copy: dict[str, str] = {}
 
         ballots = withdraw(ballots, withdrawn) if withdrawn else ballots
         self.marked = {marks: n for (key, marks), n in ballots.items() if key != "x"}
@@ -666,6 +685,37 @@ class Count:
         return sorted(
             candidates, key=lambda candidate: sha256(f"{self.seed}\0{label}\0{candidate}".encode())
         )
+
+    def beaten(self, pairwise: Pairwise) -> list[str]:
+        return [
+            c
+            for c in without(self.candidates, self.options)
+            if any(pairwise[option][c] > pairwise[c][option] for option in self.options)
+        ]
+
+    def add_copies(self, elected: list[str]) -> list[str]:
+        """Return the copies that join after these winners."""
+        if len(self.result["winners"]) == self.contest.seats:
+            return []
+
+        added = []
+        for winner in [c for c in elected if c in self.copies]:
+            option, number = self.copies[winner]
+            copy = f"{option}#{number + 1}"
+            while copy in self.candidates:
+                copy += "#"
+            self.copies[copy] = (option, number + 1)
+            self.next_copy[winner] = copy
+            added.append(copy)
+        return added
+
+    def with_copies(self, preferences: list[str]) -> Iterator[str]:
+        """Yield the preferences lazily, so that they include copies which join in the meantime."""
+        for preference in preferences:
+            candidate: str | None = preference
+            while candidate is not None:
+                yield candidate
+                candidate = self.next_copy.get(candidate)
 
     def record_tie(
         self, number: int, tied: list[str], outcome: str, chosen: list[str], by: str
@@ -821,7 +871,8 @@ def apply_min_turnout(count: Count) -> None:
         count.result.update(winners=[], ties=[], order=[], rounds=count.result["rounds"][:1])
         count.result.pop("undecided", None)
         for record in count.result["rounds"]:
-            record.update(elected=[], eliminated=[], transfers=[])
+            tally = {c: record["tally"][c] for c in count.candidates}
+            record.update(tally=tally, elected=[], eliminated=[], transfers=[])
 
 
 # Plurality, approval and motions
@@ -845,6 +896,7 @@ def tally_choices(count: Count) -> dict[str, int]:
 def count_choices(count: Count) -> None:
     tally, seats = tally_choices(count), count.contest.seats
     order = [c for c in descending(tally, tally) if tally[c]]
+    order = [c for c in order if all(tally[c] >= tally[option] for option in count.options)]
     if len(order) <= seats or tally[order[seats - 1]] > tally[order[seats]]:
         count.result["winners"] = order[:seats]
         return
@@ -991,7 +1043,7 @@ def break_tie(count: Count, tied: list[str], outcome: str) -> str:
     left, rounds = tied, count.result["rounds"]
     if count.rules["tie"] == "most-recent-difference-then-lot":
         for earlier in reversed(rounds[:-1]):
-            left = extremes(left, earlier["tally"], outcome)
+            left = extremes(left, dict.fromkeys(left, -1) | earlier["tally"], outcome)
 
     picked = count.draw(left, f"{len(rounds)} {outcome}")[0]
     by = "lot" if len(left) > 1 else "most-recent-difference"
@@ -1023,7 +1075,8 @@ class Rounds:
 
         for marks, number in count.marked.items():
             if preferences := classify_ranking(count, marks, number):
-                self.piles[preferences[0]].append(Bundle(iter(preferences), number, self.one))
+                bundle = Bundle(count.with_copies(preferences), number, self.one)
+                self.piles[preferences[0]].append(bundle)
                 self.tally[preferences[0]] += number * self.one
         self.exhausted: int = (count.result["blank"] + count.result["overvoted"]) * self.one
         self.begin_round()
@@ -1033,7 +1086,9 @@ class Rounds:
         self.round = self.count.record_round(tally, Fraction(self.exhausted, self.one))
 
     def barred(self) -> list[str]:
-        write_ins = [c for c in self.continuing if self.count.contest.candidates[c]["write_in"]]
+        write_ins = [
+            c for c in self.continuing if self.count.contest.candidates.get(c, {}).get("write_in")
+        ]
         return (
             write_ins
             if self.rules["undeclared_write_ins_eliminated_first"] and write_ins != self.continuing
@@ -1127,7 +1182,11 @@ def count_stv(count: Count) -> None:
 
     quota = count.result["quota"] * rounds.one
     queue = elect_at_quota(rounds, quota)
-    while rounds.free and (rounds.barred() or len(rounds.continuing) > rounds.free):
+    while rounds.free and (
+        rounds.barred()
+        or len(rounds.continuing) > rounds.free
+        or (queue and not count.copies.keys().isdisjoint(rounds.continuing))
+    ):
         queue = transfer_or_eliminate(rounds, queue, quota)
         rounds.begin_round()
         queue += elect_at_quota(rounds, quota)
@@ -1142,13 +1201,17 @@ def elect_at_quota(rounds: Rounds, quota: int) -> list[str]:
     reached = [c for c in rounds.continuing if rounds.tally[c] >= quota]
     if reached and rounds.rules.get("one_elected_per_stage") and len(reached) != rounds.free:
         reached = [rounds.pick(reached, "transferred")]
-    return rounds.elect(without(reached, rounds.barred()))
+    elected = rounds.elect(without(reached, rounds.barred()))
+    for copy in rounds.count.add_copies(elected):
+        rounds.continuing.append(copy)
+        rounds.piles[copy] = []
+        rounds.tally[copy] = 0
+        rounds.round["tally"][copy] = Fraction(0)
+    return [c for c in elected if not rounds.scottish or rounds.tally[c] > quota]
 
 
 def transfer_or_eliminate(rounds: Rounds, queue: list[str], quota: int) -> list[str]:
     """Finish a round, and return the candidates whose surplus still waits."""
-    if rounds.scottish:
-        queue = [c for c in queue if rounds.tally[c] > quota]
     if not queue:
         rounds.eliminate()
         return []
@@ -1192,12 +1255,20 @@ class Meek:
     def free(self) -> int:
         return self.count.contest.seats - len(self.elected)
 
+    @property
+    def all_fit(self) -> bool:
+        return len(self.continuing) <= self.free
+
+    @property
+    def has_option(self) -> bool:
+        return not self.count.copies.keys().isdisjoint(self.continuing)
+
     def paths(self) -> Counter[tuple[str, ...]]:
         """Cut each ranking after its first continuing candidate, who takes all that is left."""
         paths: Counter[tuple[str, ...]] = Counter()
         for preferences, number in self.rankings:
             path = []
-            for candidate in filter(self.factors.__contains__, preferences):
+            for candidate in filter(self.factors.__contains__, self.count.with_copies(preferences)):
                 path.append(candidate)
                 if candidate not in self.elected:
                     break
@@ -1220,7 +1291,7 @@ class Meek:
         while True:
             iterations += 1
             self.distribute(paths)
-            if not self.count.result["votes"] or len(self.continuing) <= self.free:
+            if not self.count.result["votes"] or (self.all_fit and not self.has_option):
                 return [], []
 
             reached = [c for c in self.continuing if self.tally[c] >= self.quota]
@@ -1229,6 +1300,8 @@ class Meek:
 
             surplus = max(0, sum(self.tally[c] - self.quota for c in self.elected))
             if not SMALL_SURPLUS <= surplus < previous or iterations == MAX_MEEK_ITERATIONS:
+                if self.all_fit:
+                    return [], []
                 fewest = min(self.tally[c] for c in self.continuing)
                 return [], [c for c in self.continuing if self.tally[c] <= fewest + surplus]
 
@@ -1262,12 +1335,15 @@ def count_meek(count: Count) -> None:
             return
 
         meek.elect(record, reached)
+        for copy in count.add_copies(record["elected"]):
+            meek.continuing.append(copy)
+            meek.factors[copy] = ONE
         if tied:
             loser = break_tie(count, tied, "eliminated")
             record["eliminated"] = [loser]
             meek.continuing.remove(loser)
             del meek.factors[loser]
-        if len(meek.continuing) <= meek.free:
+        if meek.all_fit and not (meek.has_option and (reached or tied)):
             meek.elect(record, meek.continuing)
 
 
@@ -1356,6 +1432,7 @@ def count_schulze(count: Count) -> None:
     dropped = (
         list(dropped_by_default(count, pairwise, default)) if default in count.candidates else []
     )
+    dropped += without(count.beaten(pairwise), [*dropped, default or ""])
     order: list[str] = []
     for group in schulze_groups(without(count.candidates, dropped), pairwise):
         free = count.contest.seats - len(order)
@@ -1388,6 +1465,7 @@ class Star:
                 self.totals[candidate] += score * number
                 if score == count.contest.max_score:
                     self.best[candidate] += number
+        self.standing = without(count.candidates, count.beaten(self.pairwise))
 
     @property
     def round(self) -> int:
@@ -1414,10 +1492,10 @@ class Star:
         return (chosen + self.count.draw(group, f"{self.round} {outcome}"))[:places], "lot"
 
     def finalists(self) -> list[str]:
-        if len(self.totals) <= 2:
-            return list(self.totals)
+        if len(self.standing) <= 2:
+            return self.standing
 
-        above, group = split_at(2, list(self.totals), self.totals)
+        above, group = split_at(2, self.standing, self.totals)
         places = 2 - len(above)
         if len(group) == places:
             return above + group
@@ -1465,7 +1543,9 @@ def count_star(count: Count) -> None:
     if not count.result["votes"]:
         count.record_round(star.totals, count.result["blank"])
 
-    while len(count.result["winners"]) < count.contest.seats and any(star.totals.values()):
+    while len(count.result["winners"]) < count.contest.seats and any(
+        star.totals[c] for c in star.standing
+    ):
         fill_star_seat(count, star)
 
 
@@ -1486,6 +1566,7 @@ def fill_star_seat(count: Count, star: Star) -> None:
 
     runoff["elected"] = winners
     count.result["winners"] += winners
+    star.standing = without(star.standing, winners)
     del star.totals[winners[0]]
 
 
@@ -1523,7 +1604,18 @@ def recount(export: Export, *, corrected: bool = False) -> Json:
 
     apply_min_turnout(count)
     apply_decision(count)
+    apply_vacancies(count)
     return count.result
+
+
+def apply_vacancies(count: Count) -> None:
+    if count.options:
+        result = count.result
+        result["winners"] = [c for c in result["winners"] if c in count.candidates]
+        people = len(without(result["winners"], count.options))
+        result["vacant"] = (
+            count.contest.seats - people - result.get("undecided", {}).get("seats", 0)
+        )
 
 
 def check_equal(signed: Any, counted: Any, where: str) -> None:
@@ -1632,6 +1724,12 @@ class Agreement(NamedTuple):
     signers: set[tuple[str, str]]
 
 
+def lacks_evidence(export: Export, gaps: list[str], gap: str) -> None:
+    """Note what an older site may not have written. With an edition, somebody has removed it."""
+    check("edition" not in export.election, f"evidence was removed, so nothing proves {gap}")
+    gaps.append(gap)
+
+
 def check_agreement(export: Export, trusted: dict[str, str] | None, gaps: list[str]) -> Agreement:
     """Check that enough communities signed this file."""
     # Nobody signs `alone`, so any trace of a second community overrules it.
@@ -1648,14 +1746,22 @@ def check_agreement(export: Export, trusted: dict[str, str] | None, gaps: list[s
 
     has_basis = sum("basis" in entry for entry in agreeing) >= required
     if not has_basis:
-        gaps.append("the exact ballots, eligible voters and lot (too few counts have a basis)")
+        lacks_evidence(
+            export, gaps, "the exact ballots, eligible voters and lot (too few counts have a basis)"
+        )
     elif lacking := [entry["count"]["community"] for entry in agreeing if "basis" not in entry]:
         say(f"Warning: {', '.join(lacking)} signed only the result.")
     if required == 1:
         say("Warning: only a single server vouches for this result.")
         say("Warning: its administrator could have changed ballots without failing any check.")
-        if "restores" not in export.evidence:
-            gaps.append("whether the server ever lost ballots (the file has no list of restores)")
+    if "restores" not in export.evidence and (required == 1 or "edition" in export.election):
+        gap = "whether the server ever lost ballots (the file has no list of restores)"
+        lacks_evidence(export, gaps, gap)
+    elif "edition" in export.election:
+        names = [entry["count"]["community"] for entry in agreeing]
+        if export.evidence["restores"]["community"] not in names:
+            gap = "whether the server ever lost ballots (its list of restores is not signed)"
+            lacks_evidence(export, gaps, gap)
 
     final = [entry["status"] for entry in agreeing].count("certified") >= required
     signers = {(entry["count"]["community"], entry["count"]["public_key"]) for entry in agreeing}
@@ -1709,7 +1815,8 @@ def check_secret_vote(export: Export, gaps: list[str]) -> None:
 
     opening = export.evidence.get("opening")
     if opening is None:
-        gaps.append("that the ballots came from the sealed codes (the file has no opening)")
+        gap = "that the ballots came from the sealed codes (the file has no opening)"
+        lacks_evidence(export, gaps, gap)
         return
 
     check_codes(export, opening, set(voters))
@@ -1812,7 +1919,8 @@ def check_reports(
         if "ballots" in report:
             check(report.pop("ballots") == box, f"{name} opened another ballot box")
         else:
-            gaps.append(f"which {step} envelopes {name} opened (its report names no ballot box)")
+            gap = f"which {step} envelopes {name} opened (its report names no ballot box)"
+            lacks_evidence(export, gaps, gap)
         check(agreed.setdefault(step, report) == report, f"the {step} reports disagree")
 
     check(len(agreed) == 2, "a step of the opening has no report")
@@ -1952,7 +2060,7 @@ def show_figures(export: Export) -> None:
         rows.append((f"preferences for {names[candidate]} over", others, unit))
     for label, tally, divisor in rows:
         if tally:
-            figures = (f"{names[c]} {Decimal(n) / divisor:f}" for c, n in tally.items())
+            figures = (f"{names.get(c, c)} {Decimal(n) / divisor:f}" for c, n in tally.items())
             say(f"Signed {label}: {', '.join(figures)}")
     say(f"Signed turnout: {(members or result)['ballots']}")
 
@@ -1986,6 +2094,8 @@ def outcome_of(export: Export, result: Json) -> str:
     outcome = ", ".join(names[c] for c in result["winners"]) or "no winner"
     if result.get("quorum_check", "reached") != "reached":
         outcome += f" (quorum {result['quorum_check']})"
+    if result.get("vacant"):
+        outcome += f"; vacant seats: {result['vacant']}"
     if "undecided" in result:
         outcome += "; the officers have yet to decide between " + ", ".join(
             names[c] for c in result["undecided"]["candidates"]

@@ -53,14 +53,14 @@ from typing import Any, Protocol, TypeAlias
 import psutil
 
 from otp.bench import results
-from otp.client.control_connection import ControlConnection
-from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.expect import EXPECT_SECONDS, Expected, Wanted
 from otp.client.start import StartedNode, launch
 from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import Address, wire_address
 from otp.core.network import tcp
 from otp.core.reports import Report
-from otp.core.states import pids_of
+from otp.core.status.states import pids_of
 from otp.core.system.disks import OVERLAY_VARIABLE, TEST_FOLDER_VARIABLE, is_on_disk, is_on_overlay
 from otp.core.system.requirements import check_can_start, platform_problem
 from otp.core.text import split_host_port

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING
 import psutil
 import pytest
 
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.protocol import short_path
 from otp.core.system.disks import is_on_disk
+from otp.spec.tree import NodeOptions
 from tests.support.background import restore_ignored_signals
 from tests.support.browser import SHARED_CHROMIUM, chromium
 from tests.support.gate import Gate
@@ -135,6 +136,7 @@ def on_shared_node(shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> 
     The `otp` command finds this node, too. The children are removed after the test.
     """
     monkeypatch.setenv(RUNS_DIR, shared_node.runs)
+    monkeypatch.setenv("OTP_NODE", NodeOptions().name)  # it was started in another test's folder
     yield shared_node.grow
     shared_node.clear()
 

@@ -32,6 +32,7 @@ from ballot.election import messages as m
 from ballot.election import opening
 from ballot.election.codes import code_hash
 from ballot.election.officers import CLUSTER, NEEDS_NO_OFFICER, SCHEDULE, officer_name
+from ballot.election.permits import permit_of
 from ballot.election.rules import (
     WRONG_CODE,
     decide,
@@ -451,8 +452,10 @@ class Commands:
             return m.Refused("bad_command", f"the command cannot be decoded: {error}")
 
         # The token settles who sends it, before the command is hashed or looked up.
+        permit = None
         if not isinstance(command, NEEDS_NO_OFFICER):
-            actor = self._actor(command, token)
+            permit = permit_of(self._ledger.election, command, token)
+            actor = permit.actor if permit else self._actor(command, token)
             if not actor:
                 return m.Refused("not_authorized", REFUSAL)
             if actor != command.actor:
@@ -486,6 +489,9 @@ class Commands:
             recorded = msgspec.structs.replace(recorded, present=present)
             self._confirm(partial(answers.put, number), recorded)
             return None
+
+        if permit and permit.follows:  # the first question has taken the step, so this one must
+            command = msgspec.structs.replace(command, seen=self._ledger.election.changed)
 
         # Another writer may have taken over unnoticed, so the rules may have seen an old state. A
         # commit would reveal that, but a refusal adds nothing to the log. So it waits until the

@@ -1,9 +1,9 @@
 """The journal of a node: a process that writes to a disk what the node's copies have committed.
 
-Copies are in RAM. Once a second, the journal reads what is new in them, and adds it to one file.
-The copies do not notice it, so a slow or full disk delays no ballot: then the journal is late, and
-reports it. Its file is for `ballot recover`, after the loss of three copies of an election. It
-also refills the empty copy of a dormant election.
+Once a second, the journal reads what is new in the copies, and adds it to one file. The copies do
+not notice it, so a late journal delays no ballot, and only reports that. Its file repairs damaged
+copies, and is for `ballot recover`, after the loss of three copies of an election. It also refills
+the empty copy of a dormant election.
 """
 
 from __future__ import annotations
@@ -296,17 +296,17 @@ def _save_copy(file: JournalFile, key: str, folder: Path, end: EntryId) -> Itera
 class Journal(otp.GenServer):
     """The process `journal@NODE`, which saves committed entries to disk.
 
-    `folder` is on a disk, `data_dir` has the copies.
+    `folder` is on a disk, `copies_dir` has the copies.
 
     Unless it is `enabled`, it saves nothing. `copies` is that of `NodeFile`.
     """
 
     refuses = (JournalError,)
 
-    def __init__(self, folder: str, data_dir: str, enabled: str = "on", copies: int = 5) -> None:
-        self.journal = NodeJournal(Path(folder) / f"{self.node}.sqlite", Path(data_dir) / self.node)
+    def __init__(self, folder: str, copies_dir: str, enabled: str = "on", copies: int = 5) -> None:
+        self.journal = NodeJournal(Path(folder) / f"{self.node}.sqlite", Path(copies_dir))
         self._enabled = enabled != "off"
-        self._danger = "a damaged copy" if int(copies) == 1 else "a power failure"
+        self._danger = "a damaged copy" if int(copies) == 1 else "losing three copies"
         self._problem = ""
         self._unreadable: set[str] = set()  # these copies were reported
         self._metrics_at = 0.0

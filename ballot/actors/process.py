@@ -135,7 +135,7 @@ class Copy(CopyServer):
 
     def __init__(
         self,
-        data_dir: str,
+        copies_dir: str,
         token_file: str,
         sleep_after: float,
         sleep_idle: float,
@@ -144,7 +144,7 @@ class Copy(CopyServer):
     ) -> None:
         """`token_file` has the token of the officers. `alone` is true on a single server.
 
-        If `data_dir` is `on_disk`, each change is synced, however many copies there are. Such a
+        If `copies_dir` is `on_disk`, each change is synced, however many copies there are. Such a
         copy outlives a power failure and then votes, so it must have forgotten nothing (R8).
 
         The key is the id of the supervisor. So all copies have equal arguments, which the fork
@@ -152,7 +152,7 @@ class Copy(CopyServer):
         """
         key = key_of(self.path.split("/")[-2])
         super().__init__(key, ADDRESSES)
-        folder = os.path.join(data_dir, self.node, slug(key))
+        folder = os.path.join(copies_dir, slug(key))
         remove_mark(folder)
         error_messages = _error_messages(on_disk=on_disk, alone=alone)
         store = self.open_store(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import os
 import signal
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from shlex import quote
@@ -39,7 +38,8 @@ five copies are identical, all killed processes recovered, and the result is as 
 
 CLUSTER_EXAMPLES = """examples:
   ballot cluster
-  ballot cluster --dir ~/elections         keep the elections between runs
+  ballot cluster --dir ~/elections         keep the elections in this folder
+  ballot cluster --temporary               delete the elections when it stops
   ballot cluster --nodes 32 --base-port 9000
   ballot cluster --public-url 'https://{community}.example.org'     behind a reverse proxy
 
@@ -53,14 +53,23 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     demo.description, demo.epilog = DEMO, DEMO_EXAMPLES
     _add_demo_options(demo)
     _add_cluster_options(demo)
+    text = "folder in RAM for the copies (default: /dev/shm/ballot-UID)"
+    demo.add_argument("--data-dir", type=Path, metavar="DIR", help=text)
     demo.set_defaults(run=_demo)
     cluster.epilog = CLUSTER_EXAMPLES
     _add_cluster_options(cluster)
+    kept = cluster.add_mutually_exclusive_group()
+    text = "the folder on disk that keeps the elections (default: ~/.local/state/ballot/cluster)"
+    kept.add_argument("--dir", type=Path, metavar="DIR", help=text)
+    text = "start an empty cluster with its copies in RAM, and delete its elections when it stops"
+    kept.add_argument("--temporary", action="store_true", help=text)
     text = (
-        "keep the elections in this folder on disk between runs (default: delete them when the "
-        "cluster stops)"
+        "keep the copies in this folder in RAM while the cluster runs, so that no ballot waits for "
+        "the disk; a power cut can then lose confirmed ballots"
     )
-    cluster.add_argument("--dir", type=Path, metavar="DIR", help=text)
+    cluster.add_argument("--data-dir", type=Path, metavar="DIR", help=text)
+    text = "let the sites list all votes (default: visitors need the link to a vote)"
+    cluster.add_argument("--list-votes", action="store_true", help=text)
     text = (
         "the public address of the sites behind a reverse proxy, such as "
         "'https://{community}.example.org'"
@@ -103,15 +112,16 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
     text = (
         "the first port to use on 127.0.0.1; the cluster needs one for each node and one for its "
         f"host process (default: $BALLOT_BASE_PORT if set; otherwise {port}, or the next free "
-        "ports)"
+        "ports for a demo or a temporary cluster)"
     )
     default = os.environ.get("BALLOT_BASE_PORT", str(port))
     add("--base-port", type=_port, action=_FixedPort, default=default, metavar="PORT", help=text)
     parser.set_defaults(other_ports="BALLOT_BASE_PORT" not in os.environ)
-    text = "folder on disk for the record store (default: ~/.local/state/ballot/runs)"
+    text = (
+        "folder on disk for the files of temporary runs, where other commands also look for the "
+        "cluster (default: ~/.local/state/ballot/runs)"
+    )
     add("--run-dir", type=Path, metavar="DIR", help=text)
-    text = "folder in RAM for the copies (default: /dev/shm/ballot-UID)"
-    add("--data-dir", type=Path, metavar="DIR", help=text)
 
 
 class _FixedPort(argparse.Action):
@@ -143,8 +153,9 @@ def _demo(arguments: argparse.Namespace) -> int:
 
 def _cluster(arguments: argparse.Namespace) -> int:
     _handle_signals()
+    kept = None if arguments.temporary else arguments.dir or embedded.default_run_dir("cluster")
     # The links of members and the settings of a proxy need the same ports after each start.
-    keeps_ports = arguments.dir is not None or arguments.public_url
+    keeps_ports = kept is not None or arguments.public_url
     print(f"starting {arguments.nodes} nodes ...", flush=True)
     with Cluster(
         base_port=arguments.base_port,
@@ -152,18 +163,17 @@ def _cluster(arguments: argparse.Namespace) -> int:
         data_dir=arguments.data_dir,
         nodes=arguments.nodes,
         log="text" if arguments.verbose else "none",
-        kept_dir=arguments.dir,
+        kept_dir=kept,
+        list_votes=arguments.list_votes,
         web=not arguments.no_web and sites.installed(),
         public_url=arguments.public_url,
         other_ports=arguments.other_ports and not keeps_ports,
     ) as cluster:
-        if notice := cluster.power_cut.notice:  # scripts read the lines of the standard output
-            tell(f"ballot: {notice}", sys.stderr)
         print(f"{len(cluster.nodes)} nodes are ready")
-        if arguments.dir is None:
+        if kept is None:
             tell("Ctrl-C stops them and deletes their elections, so save any results first")
         else:
-            tell(f"Ctrl-C stops them; their elections are kept in {arguments.dir}")
+            tell(f"Ctrl-C stops them; their elections are kept in {kept}")
         choose = ""
         if arguments.run_dir is not None or len(running_clusters()) > 1:
             # The other commands, and what they print as the next one, then need no `--run-dir`.

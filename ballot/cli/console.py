@@ -54,7 +54,7 @@ from ballot.election.messages import (
 )
 from ballot.election.projections import Figures
 from ballot.election.scores import scores_to_choice
-from ballot.election.state import Status
+from ballot.election.state import FINISHED, Status
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.vote import Vote
 from ballot.i18n.local_time import BadTime, time_ms, time_text
@@ -102,10 +102,15 @@ def connects(
 
 KEY_HELP = "the key of the election, such as lake/board"
 
-VOID_HELP = """An election without personal links must be closed first. It can then be repeated with
-`ballot open KEY`, which starts again without the old ballots. A vote with personal links can also
-be declared void before it closes, but it cannot be reopened: create a new one with a different
-key."""
+CLEARS_LINKS = """Once a vote with personal links is final or void, its codes and links are removed
+from the links file. Together with the server's data, they would show how each member voted."""
+
+VOID_HELP = f"""An election without personal links must be closed first. It can then be repeated
+with `ballot open KEY`, which starts again without the old ballots. A vote with personal links can
+also be declared void before it closes, but it cannot be reopened: create a new one with a different
+key.
+
+{CLEARS_LINKS}"""
 
 EXTEND_HELP = """example:
   ballot extend lake/board '2027-02-02 18:00'"""
@@ -124,7 +129,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
         ("open", _open, None),
         ("close", _close, None),
         ("results", _results, None),
-        ("certify", _certify, None),
+        ("certify", _certify, CLEARS_LINKS),
         ("void", _void, VOID_HELP),
         ("extend", _extend, EXTEND_HELP),
         ("cast", _cast, CAST_HELP),
@@ -132,6 +137,9 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     ):
         connects(parsers[name], run, epilog)
         parsers[name].add_argument("key", metavar="KEY", help=KEY_HELP)
+    for name in ("certify", "void"):
+        about = "the links file written by `ballot create` (default: look in the current folder)"
+        parsers[name].add_argument("--links", type=Path, metavar="FILE", help=about)
     extend, cast, move = parsers["extend"], parsers["cast"], parsers["move"]
     about = "the new closing time, in the election's time zone"
     extend.add_argument("time", metavar="TIME", help=about)
@@ -237,7 +245,7 @@ class ConsoleSession:
         actor = fields.pop("actor", os.environ.get("USER") or f"uid-{os.getuid()}")
         command = kind(command_id=new_id(), key=key, actor=actor, **fields)
         try:
-            return checked(await self.elections.command(command, timeout=COMMAND_SECONDS))
+            return checked(await self.elections.send(command, timeout=COMMAND_SECONDS))
         except CommandTimeout as error:
             raise ConsoleError(
                 f"{key}: no reply within {error.seconds:g} s ({error.last}). The command may or "
@@ -369,7 +377,7 @@ async def lost_elections(
     """
 
     async def logs(node: str) -> Any:
-        with suppress(ConsoleError, otp.Undecodable):  # away, or an older version
+        with suppress(ConsoleError):  # the node is away
             return await session.ask(f"{JOURNAL}@{node}", GetLogKeys(), timeout=ANSWER_SECONDS)
         return []
 
@@ -410,7 +418,9 @@ def check_method(key: str, definition: Definition) -> None:
 
 async def _open(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
-    vote, done = await _change(session, OpenElection, key, "open")
+    questions = await session.questions(key)
+    done = await _change(session, OpenElection, key, questions, "open")
+    vote = Vote(questions.values())
     example = vote.questions[0].contest.candidates[0].id
     next_ = f"next: ballot cast {key} --credential CODE {example}"
     if vote.has_codes:
@@ -419,22 +429,47 @@ async def _open(session: ConsoleSession, arguments: argparse.Namespace) -> None:
 
 
 async def _close(session: ConsoleSession, arguments: argparse.Namespace) -> None:
-    _, done = await _change(session, CloseElection, arguments.key, "closed")
+    questions = await session.questions(arguments.key)
+    done = await _change(session, CloseElection, arguments.key, questions, "closed")
     session.show(done, f"{arguments.key} is closed; next: ballot results {arguments.key}")
 
 
 async def _certify(session: ConsoleSession, arguments: argparse.Namespace) -> None:
-    _, done = await _change(session, ValidateElection, arguments.key, "certified")
+    _, done = await _end(session, ValidateElection, arguments, "certified")
     session.show(done, f"the result of {arguments.key} is final")
 
 
 async def _void(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
-    vote, done = await _change(session, InvalidateElection, key, "voided")
+    vote, done = await _end(session, InvalidateElection, arguments, "voided")
     again = f"to repeat it without the old ballots, run `ballot open {key}`"
     if vote.has_codes:
         again = "to repeat it, create a new vote with a different key"
     session.show(done, f"{key} is void; {again}")
+
+
+async def _end(
+    session: ConsoleSession, kind: type[Command], arguments: argparse.Namespace, status: Status
+) -> tuple[Vote, Any]:
+    """Like `_change`, and then removes the codes from the links file if the whole vote is over.
+
+    Returns the vote, and the answer to show.
+    """
+    from ballot.cli.links_file import clear_codes  # it loads the readers of tables
+
+    questions = await session.questions(arguments.key)
+    vote = Vote(questions.values())
+    try:
+        return vote, await _change(session, kind, arguments.key, questions, status)
+    finally:  # also after a refusal: an earlier run may have been killed just before this
+        if (paper := vote.paper) is not None and not vote.questions[0].officers:
+            with suppress(CommandTimeout, ConsoleError):
+                statuses = {(await session.stats(key)).status for key in paper.questions}
+                if statuses.issubset(FINISHED):
+                    note = clear_codes(paper.key, arguments.links)
+                    # Not with `warn`: the keys of the JSON are those of the questions.
+                    if not (arguments.json and stderr_joins_stdout()):
+                        print_notes([note])
 
 
 async def _extend(session: ConsoleSession, arguments: argparse.Namespace) -> None:
@@ -453,16 +488,18 @@ async def _extend(session: ConsoleSession, arguments: argparse.Namespace) -> Non
 
 
 async def _change(
-    session: ConsoleSession, kind: type[Command], key: str, status: Status
-) -> tuple[Vote, Any]:
-    """Changes the status of all questions. Returns the vote, and the answer to show.
+    session: ConsoleSession,
+    kind: type[Command],
+    key: str,
+    questions: Collection[str],
+    status: Status,
+) -> Any:
+    """Changes the status of all questions of the vote `key`. Returns the answer to show.
 
     After an interruption, only some have the new status: then a repetition changes the others.
     """
-    questions = await session.questions(key)
-    vote = Vote(questions.values())
     if len(questions) == 1:
-        return vote, await session.command(kind, *questions)
+        return await session.command(kind, *questions)
     stats = {question: await session.stats(question) for question in questions}
     if kind is OpenElection and any(each.missing_codes for each in stats.values()):
         raise ConsoleError(f"{key}: the list of members is incomplete; run `ballot create` again")
@@ -474,7 +511,7 @@ async def _change(
         except ConsoleError:  # perhaps the schedule was faster
             if not left or (await session.stats(question)).status != status:
                 raise
-    return vote, done
+    return done
 
 
 def _answer(done: dict[str, Any]) -> Any:

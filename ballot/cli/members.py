@@ -8,13 +8,11 @@ cluster has already, it skips. So a run that died half-way is completed by the n
 from __future__ import annotations
 
 import argparse
-import fcntl
-import os
-import re
+import asyncio
 import shlex
+import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -30,11 +28,13 @@ from ballot.cli.console import (
     connects,
     print_notes,
 )
+from ballot.cli.links_file import LINKS, find_links, locked, write_links
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import LOOPBACK
 from ballot.election import messages as m
 from ballot.election.codes import code_hashes
+from ballot.election.edition import with_edition
 from ballot.election.vote import Vote
 from ballot.files.lists.headings import is_about_others
 from ballot.files.lists.links import (
@@ -53,7 +53,7 @@ from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
 from ballot.office.draft.election_file import (
     FILE_EXAMPLE,
-    FileQuestion,
+    BadFile,
     PaperFile,
     read_election_file,
     read_voters,
@@ -64,10 +64,6 @@ from ballot.office.members.language_column import language_match, spoken, unknow
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
 from ballot.report.conditions import rules_without_effect
 from ballot.report.names import printable
-from otp.core.system.files import replacing
-
-LINKS = "-links.csv"
-"""How the name of a links file ends."""
 
 ADD_HELP = """If the vote uses personal links, FILE is a list of the new members. Their links are
 added to the links file that `ballot create` wrote, which is expected in the same folder as FILE.
@@ -113,17 +109,21 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 
 async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     notes: list[str] = []
-    file = read_election_file(arguments.file, notes)
-    for question in file.questions if isinstance(file, PaperFile) else (file,):
-        notes += _unused_rules(question)
-        notes += [f"{question.title!r}: {text}" for text in about_seats(question.contest())]
+    refusals: list[str] = []
+    file = read_election_file(arguments.file, notes, refusals)
     if isinstance(file, PaperFile):
-        await _create_paper(session, arguments, file, notes)
+        await _create_paper(session, arguments, file, notes, refusals)
         return
+    if refusals:
+        raise BadFile(refusals[0])
+
     voters = _voters(arguments.file.parent / file.voters, notes) if file.voters else []
-    session.warn(notes)
+    (definition,) = await session.elections.in_newest_edition(
+        [file.with_flags().definition()], timeout=COMMAND_SECONDS
+    )
+    session.warn([*notes, *_about_questions([definition])])
     try:
-        done = await session.command(m.CreateElection, file.key, definition=file.definition())
+        done = await session.command(m.CreateElection, file.key, definition=definition)
         if voters:
             done = await _send_voters(session, file.key, voters)
     except ConsoleError as error:
@@ -136,38 +136,32 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     session.show(done, f"created {file.key}: {who}; next: ballot open {file.key}")
 
 
-def _unused_rules(question: FileQuestion) -> list[str]:
-    """Returns a warning if the method of a question ignores its quorum or majority."""
-    contest = question.contest()
-    texts = [*rules_without_effect(contest)]
-    if not texts:
-        return []
-    if contest.rules.quorum and contest.method != "motion" and not contest.rules.min_turnout:
-        texts.append("To require a turnout, use a rule such as `min_turnout: 10% of all members`.")
-    return [f"{question.title!r}: {' '.join(texts)}"]
-
-
 async def _create_paper(
-    session: ConsoleSession, arguments: argparse.Namespace, file: PaperFile, notes: list[str]
+    session: ConsoleSession,
+    arguments: argparse.Namespace,
+    file: PaperFile,
+    notes: list[str],
+    refusals: Sequence[str],
 ) -> None:
     """Creates all questions, and gives each member a code."""
-    definitions = file.definitions()
+    definitions, before = await _new_questions(session, file, refusals)
+    notes += _about_questions(definitions.values())
     people = read_people(arguments.file.parent / file.people, notes, by=arguments.by)
     session.warn([*notes, *people.about_hidden(), *_language_notes(people)])
+    await _confirm_accents(people, session.warn, ask=not arguments.json)
     path = people.file.with_name(people.file.stem + LINKS)
     by = arguments.by or _default_column(
         people, ask=not arguments.json and not path.exists(), warn=session.warn
     )
     several = len(definitions) > 1
     title = file.title if several else ""
-    before = await _paper_so_far(session, definitions, title)
     if before is None:
         _check_times(definitions)
     node = node_file(arguments.config, arguments.run_dir)
     for definition in definitions.values():  # before anything is written
         checked(await session.elections.check_versions(definition, timeout=COMMAND_SECONDS))
     sites = site_addresses(node)
-    with _locked(path.parent):
+    with locked(path.parent):
         links = Links(people.headings)
         if path.exists():
             links = links_of(read_people(path, by=CODE), file.key)
@@ -181,7 +175,7 @@ async def _create_paper(
         if not arguments.by:
             _check_no_second_code(path, links, after, by)
         links = after
-        _write_links(path, _links_text(links, file.key, sites))
+        write_links(path, _links_text(links, file.key, sites))
     session.warn(_linked_twice(path, links))
     codes = code_hashes(links.first_codes)
     paper = before or m.Paper(file.key, tuple(definitions), len(codes), m.roll_hash(codes), title)
@@ -207,20 +201,44 @@ async def _create_paper(
     )
 
 
-async def _paper_so_far(
-    session: ConsoleSession, definitions: dict[str, m.Definition], title: str
-) -> m.Paper | None:
-    """Returns the paper that an interrupted run has created, if any. Raises ConsoleError."""
-    paper = None
-    for key, definition in definitions.items():
-        if (found := await session.find(key)) is None:
-            continue
-        paper = found.paper or None
-        same = paper is not None and (paper.questions, paper.title) == (tuple(definitions), title)
-        wanted = replace(definition, paper=found.paper)
-        if not same or m.definition_hash(found) != m.definition_hash(wanted):
+async def _new_questions(
+    session: ConsoleSession, file: PaperFile, refusals: Sequence[str]
+) -> tuple[dict[str, m.Definition], m.Paper | None]:
+    """Returns the questions of a file, and the paper that an earlier run has created, if any.
+
+    A vote that exists keeps its edition, and is spared the `refusals`. Raises ConsoleError.
+    """
+    plain = file.definitions()
+    flagged = file.with_flags().definitions()
+    stored = {key: found for key in plain if (found := await session.find(key)) is not None}
+    if not stored:
+        if refusals:
+            raise BadFile(refusals[0])
+        newest = await session.elections.in_newest_edition(
+            [*flagged.values()], timeout=COMMAND_SECONDS
+        )
+        return dict(zip(flagged, newest, strict=True)), None
+
+    first = next(iter(stored.values()))
+    questions = {key: with_edition(flagged[key]) for key in flagged} if first.edition else plain
+    title = file.title if len(questions) > 1 else ""
+    for key, found in stored.items():
+        paper = found.paper
+        is_same = paper and (paper.questions, paper.title) == (tuple(questions), title)
+        wanted = replace(questions[key], paper=paper)
+        if not is_same or m.definition_hash(found) != m.definition_hash(wanted):
             raise ConsoleError(f"{key} already exists with different settings; choose a new key")
-    return paper
+    return questions, first.paper or None
+
+
+def _about_questions(questions: Iterable[m.Definition]) -> list[str]:
+    """Returns what may surprise about the seats and the rules of these questions."""
+    notes = []
+    for definition in questions:
+        contest = definition.contest
+        texts = [*rules_without_effect(contest), *about_seats(contest)]
+        notes += [f"{definition.title!r}: {text}" for text in texts]
+    return notes
 
 
 def _check_times(definitions: dict[str, m.Definition]) -> None:
@@ -229,6 +247,34 @@ def _check_times(definitions: dict[str, m.Definition]) -> None:
         if definition.closes and definition.closes <= time.time() * 1000:
             closes = time_text(definition.closes, definition.time_zone or "")
             raise ConsoleError(f"the closing time {closes} is in the past")
+
+
+async def _confirm_accents(people: People, warn: Callable[[list[str]], None], *, ask: bool) -> None:
+    """Shows the names that a guessed encoding may have garbled, and asks on a terminal.
+
+    A script cannot answer, so it continues. Raises ConsoleError if the answer is not yes.
+    """
+    cells = people.doubtful_cells()
+    if not cells:
+        return
+    warn([f"{people.file}: check the accents in {', '.join(f'“{cell}”' for cell in cells)}"])
+    if not (ask and all(each is not None and each.isatty() for each in (sys.stdin, sys.stderr))):
+        return
+
+    print("Are these names spelled correctly? [y/N] ", end="", file=sys.stderr, flush=True)
+    # A blocking read would stall the connection to the server, and delay Ctrl-C until the answer.
+    loop = asyncio.get_running_loop()
+    has_answer = asyncio.Event()
+    loop.add_reader(sys.stdin, has_answer.set)
+    try:
+        await has_answer.wait()
+    finally:
+        loop.remove_reader(sys.stdin)
+
+    if sys.stdin.readline().strip().casefold() not in ("y", "yes"):
+        raise ConsoleError(
+            f'nothing was saved; save {people.file} as xlsx or "CSV UTF-8", and try again'
+        )
 
 
 # ------------------------------------------------------------ later changes
@@ -245,9 +291,10 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
         return
     people = read_people(file, notes, by=arguments.by)
     session.warn([*notes, *people.about_hidden(), *_language_notes(people)])
+    await _confirm_accents(people, session.warn, ask=not arguments.json)
     path = arguments.links or find_links(file.parent, paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
-    with _locked(path.parent):
+    with locked(path.parent):
         links, by = _links_and_column(session, path, paper.key, arguments.by)
         after = with_members(links, people, by, random_code)
         if not arguments.by:
@@ -255,7 +302,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
         unlisted = not_listed(links, people, by)
         removed = sum(member.removed and member not in unlisted for member in links.members)
         await _check_not_closed(session, paper)
-        _write_links(path, _links_text(after, paper.key, sites))
+        write_links(path, _links_text(after, paper.key, sites))
     session.warn(_linked_twice(path, after, known=len(links.members)))
     done = await _send_codes(session, paper, path, after)
     new = len(after.members) - len(links.members)
@@ -274,7 +321,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
         raise ConsoleError(f"{arguments.key}: only members with personal links can be removed")
     path = arguments.links or find_links(Path(), paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
-    with _locked(path.parent):
+    with locked(path.parent):
         links, by = _links_and_column(session, path, paper.key, arguments.by, arguments.members)
         new = random_code if arguments.new_code else None
         try:
@@ -282,7 +329,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
         except ValueError as error:
             raise ConsoleError(f"{path}: {error}") from None
         await _check_not_closed(session, paper)
-        _write_links(path, _links_text(links, paper.key, sites))
+        write_links(path, _links_text(links, paper.key, sites))
     done = await _send_codes(session, paper, path, links)
     who = count(len(arguments.members), "member")
     if not arguments.members:
@@ -343,27 +390,6 @@ async def _send_codes(session: ConsoleSession, paper: m.Paper, path: Path, links
 # ------------------------------------------------------------ the links file
 
 
-def find_links(folder: Path, key: str) -> Path:
-    """Returns the links file of an election in a folder. Raises ConsoleError."""
-    found = []
-    for path in sorted(folder.glob(f"*{LINKS}")):
-        with suppress(OSError):
-            if re.search(rf"/vote/{re.escape(key)}[#?]", path.read_text(errors="replace")):
-                found.append(path)
-    if len(found) != 1:
-        where = f"{folder.resolve()}/*{LINKS}"
-        problem = (
-            f"{len(found)} files matching {where} contain"
-            if found
-            else f"no file matching {where} contains"
-        )
-        raise ConsoleError(
-            f"{problem} the links for {key}: use --links to specify the file that `ballot create` "
-            "wrote; without that file, members could end up with two votes"
-        )
-    return found[0]
-
-
 def _default_column(
     people: People, *, ask: bool, warn: Callable[[list[str]], None] = print_notes
 ) -> str:
@@ -403,7 +429,7 @@ def _links_and_column(
 
 
 def _earlier_column(table: People) -> str | None:
-    """Returns the column by which 0.3.0 identified members, unless it is today's default too.
+    """Returns the column that identifies members in a links file of 0.3.0, if not the default.
 
     A links file does not record its column, and its vote may have begun before the upgrade.
     """
@@ -429,29 +455,6 @@ def _check_no_second_code(path: Path, before: Links, after: Links, by: str) -> N
                 f"{path}:{line}: the list has this {earlier!r} with another {by!r}, so the member "
                 "could get a second code; use --by to choose the column that identifies each member"
             )
-
-
-@contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    """Lets one command at a time change a links file: else one would lose the other's codes."""
-    lock = os.open(folder, os.O_RDONLY)
-    try:
-        with suppress(OSError):  # some network file systems cannot lock folders
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(lock)
-
-
-def _write_links(path: Path, text: str) -> None:
-    """Replaces the file in one step, so that no crash loses a code. Only its owner may read it."""
-    content = text.encode("utf-8" if text.isascii() else "utf-8-sig")  # Excel needs the mark
-    if path.exists() and path.read_bytes() == content:
-        return
-    new = path.with_name(f".{path.name}.new")
-    new.unlink(missing_ok=True)
-    with replacing(path, temporary=str(new), exclusive=True) as file:
-        file.write(content)
 
 
 # ------------------------------------------------------------ addresses

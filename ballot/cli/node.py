@@ -24,7 +24,6 @@ from ballot.cluster.records import open_election_records
 
 NODE_EXAMPLES = """examples:
   ballot node --config node.yaml --check
-  ballot node --config node.yaml --save      after stopping the node, before a reboot
   ballot node --config node.yaml
 
 a node file (YAML):
@@ -34,15 +33,15 @@ a node file (YAML):
   tls: {ca: ca.pem, cert: node.pem, key: node.key}
   token_file: officer.token             # must be the same on all nodes
   etcd: {endpoints: ["https://etcd-mi.example.org:2379"], ca: ca.pem, cert: node.pem, key: node.key}
-  disk_dir: /var/lib/ballot             # holds the node's identity and journal
-  memory_dir: /dev/shm/ballot           # holds the copies of elections
+  disk_dir: /var/lib/ballot             # holds the elections and the node's identity
   socket_dir: /run/ballot               # where other `ballot` commands connect
   log: text                             # text, json or none
   sleep_after: 21d                      # a finished election this old stops its processes
   sleep_idle: 10m                       # after being idle this long; a request wakes it
 
-`copies: 1` is meant for `ballot serve`. If `memory_dir` is on a disk, every change waits until it
-has been written to that disk.
+A ballot is confirmed once three nodes have written it to their disks. `memory_dir: /dev/shm/ballot`
+keeps the copies in RAM instead, where a power cut can lose confirmed ballots. `copies: 1` is meant
+for `ballot serve`.
 
 If all nodes run on one machine, you can use `records_file: FILE` instead of `etcd`, and
 `authkey_file: FILE` instead of `tls`. `insecure: true` also allows an authkey between machines;
@@ -80,7 +79,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     add_config_option(node, "the node's configuration file", required=True)
     text = "check the configuration and certificates without starting the node"
     node.add_argument("--check", action="store_true", help=text)
-    text = "save a stopped node's elections to disk, to be loaded the next time it starts"
+    text = "save the copies of a stopped node from its `memory_dir` to disk, before a reboot"
     node.add_argument("--save", action="store_true", help=text)
     node.set_defaults(run=_node)
 

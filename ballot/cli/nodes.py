@@ -13,14 +13,12 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 from rich.table import Table
 
-import otp
 from ballot.actors.journal_file import JournalError
 from ballot.cli.command_line import ConsoleError
 from ballot.cli.console import ANSWER_SECONDS, ConsoleSession, connects
 from ballot.cluster.node import load_node
 from ballot.cluster.records import CoordinationError
 from ballot.cluster.topology import TooFewNodes, place
-from ballot.cluster.versions import node_version
 from ballot.i18n.numbers import count
 from ballot.requests import (
     COORDINATION,
@@ -212,8 +210,6 @@ async def ask_nodes(session: ConsoleSession, names: Sequence[str]) -> dict[str, 
         start = time.time()
         try:
             info = await session.ask(f"{MANAGER}@{node}", GetNodeInfo(), timeout=ANSWER_SECONDS)
-        except otp.Undecodable:
-            return NodeAnswer(node_version(None).number)
         except ConsoleError:
             return None
         ahead = info.now / 1000 - (start + time.time()) / 2

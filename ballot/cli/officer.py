@@ -6,20 +6,24 @@ import argparse
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ballot.authorization import TOKEN_BYTES
 from ballot.cli.command_line import ConsoleError
 from ballot.cli.console import COMMAND_SECONDS, ConsoleSession, connects
 from ballot.cli.web import node_file
-from ballot.cluster.node import site_addresses
+from ballot.cluster.node import NodeFile, site_addresses
 from ballot.cluster.topology import parse_node
 from ballot.election.messages import ChangeOfficers, Officer, credential_hash
 from ballot.election.officers import officers_problem
-from ballot.election.state import FINISHED
-from ballot.i18n.numbers import count
+from ballot.election.state import BEFORE_RESULT, FINISHED
+from ballot.i18n.numbers import count, listing
 from ballot.office.database import OfficeStore, office_file
 from ballot.office.members.member_list import mail_address
 from ballot.requests import OfficeStatus
+
+if TYPE_CHECKING:
+    from ballot.web.secret.server_keys import ServerKeys
 
 HELP = """examples:
   ballot officer "Ann Lee"             print her personal link and revoke any earlier one
@@ -62,6 +66,8 @@ async def _officer(session: ConsoleSession, arguments: argparse.Namespace) -> No
             raise ConsoleError(f"{of} has no officer {name!r}")
         done = await _change(session, store, name)
         store.remove_officer(name)
+        if node.installation.alone or node.key_dir:
+            _keys(node, store).admit("", is_opened=lambda _: False)  # ends that link's locks
         text = f"{name} is no longer an officer of {of}"
         session.show({"name": name, "community": community}, f"{text}{_votes(done)}")
         return
@@ -72,12 +78,45 @@ async def _officer(session: ConsoleSession, arguments: argparse.Namespace) -> No
     if email is not None:
         store.set_officer_email(name, email)
     done = await _change(session, store, name, officer)
+    if node.installation.alone or node.key_dir:
+        session.warn(await _lock_keys(session, node, store, token))
     link = f"{site_addresses(node)[0].rstrip('/')}/office#{token}"
     session.show(
         {"name": name, "community": community, "link": link},
         f"personal link for {name}, an officer of {of}{_votes(done)}:",
         link,
     )
+
+
+def _keys(node: NodeFile, store: OfficeStore) -> ServerKeys:
+    from ballot.web.secret.server_keys import ServerKeys  # it needs the `web` extra
+
+    community = parse_node(node.name).data_centre
+    return ServerKeys(Path(node.disk_dir), community, node.installation, store=store)
+
+
+async def _lock_keys(
+    session: ConsoleSession, node: NodeFile, store: OfficeStore, token: str
+) -> list[str]:
+    """Locks a single server's keys for a new link. Returns notes about those that it cannot lock.
+
+    This ends the locks of the old link, so it comes last: the new link is about to be printed.
+    """
+    keys = _keys(node, store)
+    keys.admit(token, is_opened=lambda _: False)
+    notes = [f"cannot lock all keys for the new link: {keys.problem}"] if keys.problem else []
+    waiting = []
+    for key in store.locked_elections():
+        if credential_hash(token) not in store.locks(key):
+            status = await session.elections.office(key, timeout=COMMAND_SECONDS)
+            if isinstance(status, OfficeStatus) and status.status in BEFORE_RESULT:
+                waiting.append(key)
+    if waiting:
+        notes.append(
+            f"the new link cannot unlock the key of {listing(waiting)}: an officer must open an "
+            "earlier link, which unlocks the key even if it no longer signs in"
+        )
+    return notes
 
 
 def _votes(number: int) -> str:

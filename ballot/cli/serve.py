@@ -16,13 +16,16 @@ from ballot.cli.command_line import ConsoleError, tell, wrapped
 from ballot.cluster.embedded import running_clusters, with_home
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node, site_addresses
 from ballot.cluster.sites import installed
+from ballot.cluster.topology import parse_node
 from ballot.installation import SERVER_BACKUP_NOTE
 from ballot.office.database import OfficeError, OfficeStore
 from ballot.server.backup_source import officers_file
 from ballot.server.folder import MAIL_FILE, announce, is_set_up, open_folder
+from ballot.server.key_dir import default_places
 from ballot.server.options import ServerOptions, caddy_lines, public_address
 from ballot.server.service import as_service_user, server_unit
 from ballot.server.start import check_no_twin, check_ports, mail_settings, run_server
+from ballot.web.secret.key_folder import ADVICE, place_problem
 from otp.core.system.extras import install_command
 
 EXAMPLES = """examples:
@@ -34,7 +37,9 @@ EXAMPLES = """examples:
   ballot serve --dir ~/new --restore votes.backup
 
 The site listens on 127.0.0.1. Use a reverse proxy such as Caddy to make it public over HTTPS. The
-email settings are in DIR/mail.env. SIGTERM or Ctrl-C shuts the server down gracefully."""
+email settings are in DIR/mail.env. The keys of secret votes are outside DIR, in
+~/.local/state/ballot/keys: to move a server, move both folders. SIGTERM or Ctrl-C shuts the server
+down gracefully."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
@@ -89,7 +94,11 @@ def _serve(folder: Path, arguments: argparse.Namespace) -> None:
     before = load_node(folder / SERVER_FILE) if is_set_up(folder) else None
     with as_service_user(folder) if arguments.install else nullcontext():
         file, lock = open_folder(folder, options)
+        key_notes = [*_key_notes(folder, before, file), *_gather_keys(folder, file)]
     try:
+        for note in key_notes:
+            sentence, *command = note.split("\n", 1)  # a command must not be wrapped
+            print(wrapped(sentence, sys.stdout), *command, sep="\n", flush=True)
         if before is None or arguments.restore or _proxy_lines(before) != _proxy_lines(file):
             print(*_proxy_lines(file), sep="", end="")
         mail = mail_settings(folder)
@@ -110,6 +119,32 @@ def _restore(backup: Path, folder: Path, options: ServerOptions, *, as_owner: bo
     if options.url is not None:
         public_address(options.url)  # a mistake must not leave a used folder behind
     restore(backup, folder, as_owner=as_owner, tell=tell)
+
+
+def _key_notes(folder: Path, before: NodeFile | None, file: NodeFile) -> Iterator[str]:
+    """Yields what an administrator must know about the place for working keys."""
+    if before is not None and before.key_dir not in (None, file.key_dir):
+        yield f"the keys of secret votes are now kept in {file.key_dir}, not in {before.key_dir}"
+    if file.installation.alone and (problem := place_problem(Path(file.key_dir or ""), folder)):
+        yield f"no secret vote can be sealed, because {problem}; {ADVICE}"
+
+
+def _gather_keys(folder: Path, file: NodeFile) -> list[str]:
+    """Moves working keys to a changed `key_dir`. Returns notes about keys that are elsewhere."""
+    from ballot.web.secret.key_file import KeyFileError  # they need the `web` extra
+    from ballot.web.secret.server_keys import ServerKeys
+
+    notes = []
+    keys = ServerKeys(Path(file.disk_dir), parse_node(file.name).data_centre, file.installation)
+    with closing(keys):
+        for place in default_places(folder):
+            try:
+                keys.take_over(place)
+            except KeyFileError as error:
+                notes.append(f"the keys of secret votes are still in {place}: {error}")
+        with suppress(KeyFileError):  # the site reports a damaged file
+            notes += keys.notes_on_others()
+    return notes
 
 
 def _proxy_lines(file: NodeFile) -> list[str]:

@@ -14,7 +14,7 @@ NOT_SIGNED = "Not signed: "
 NOT_STATED = (
     "This file does not say whether the server ever lost ballots: check the history of the vote."
 )
-"""Older servers do not sign that. Anybody can make a newer file look like one of theirs."""
+"""The exports of older servers do not sign that. Anybody can make a file look like theirs."""
 
 
 def restore_problems(signed: SignedCounts) -> Iterator[str]:

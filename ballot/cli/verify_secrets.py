@@ -50,7 +50,7 @@ def secret_problems(data: Dataset, signed: SignedCounts, voters: bytes | None) -
             if keys.get(name) != each.count.public_key and not has_joined:
                 yield f"counts.json: {name} has changed its key since the vote was sealed"
     try:
-        lines = [*decode_voters(voters)]
+        lines = decode_voters(voters)
     except DECODE_ERRORS as error:
         yield f"voters.jsonl: {error}"
         return

@@ -11,13 +11,11 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from functools import partial
 from typing import Final
 
 import otp
 from ballot.cluster.dormant_elections import DormantElections
-from ballot.cluster.versions import node_version
-from ballot.requests import COORDINATION, MANAGER, GetNodeInfo, NodeInfo, copy_address, key_of
+from ballot.requests import COORDINATION, copy_address, key_of
 from ballot.timeouts import REQUEST_SECONDS_MAX
 from ballot.waking import may_wake
 from otp.copies.copy_requests import CasRecord, CheckRecord, EndReader, FilesDeleted, Sleeps
@@ -53,25 +51,7 @@ class DormantCopies:
         self._folder = folder
         self._start = start
         self._files = HeldFiles(allow_open_files())
-        self._asked_levels: set[str] = set()
         self._reported_limit = False
-
-    # --- before the sleep ------------------------------------------------------------------------
-
-    def may_sleep(self, key: str) -> tuple[str, ...] | None:
-        """Answers `MaySleep`, and asks the nodes whose level is not known."""
-        for node in {*self._dormant.unknown_levels()} - self._asked_levels:
-            self._asked_levels.add(node)
-            told = partial(self._level_told, node)
-            self._manager.send_request(
-                f"{MANAGER}@{node}", GetNodeInfo(), told, timeout=REQUEST_SECONDS_MAX
-            )
-        return self._dormant.may_sleep(key, time.monotonic())
-
-    def _level_told(self, node: str, info: NodeInfo, error: Exception | None) -> None:
-        self._asked_levels.discard(node)
-        if error is None or isinstance(error, otp.Undecodable):
-            self._dormant.levels[node] = node_version(None if error else info).level
 
     # --- copies with a process -------------------------------------------------------------------
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final, Literal
 
-from ballot.cluster.versions import LEVELS, SLEEP
 from ballot.timeouts import scaled
 from otp.copies.directory import Directory
 from otp.replication.messages import Record, majority
@@ -21,8 +20,7 @@ TASKS_MAX: Final = 4
 TASK_SECONDS_MAX: Final = 300.0
 """After this time a dormant election that has not come to rest makes room for the next one."""
 WAKE_RETRY_SECONDS: Final = scaled(10.0)
-"""A wake is repeated if its election still sleeps after this time. A writer of 0.3.0 can undo a
-wake with a repeated request to sleep."""
+"""A wake is repeated if its election still sleeps after this time."""
 EXAMINED_MAX: Final = 128
 """Dormant elections that one decision examines."""
 CHECK_SECONDS: Final = 300.0
@@ -42,8 +40,6 @@ class DormantElections:
     ) -> None:
         self.records: dict[str, Record] = {}
         """Those of all elections that sleep."""
-        self.levels: dict[str, int] = {}
-        """The level that each node has reported since it was last connected."""
         self._node, self._directory = node, directory
         self._check_every, self._checked_at = check_every, now
         self._queue = OrderedDict[tuple[str, MaintenanceTask], None]()  # what may be needed
@@ -93,22 +89,11 @@ class DormantElections:
 
     # --- decisions -------------------------------------------------------------------------------
 
-    def unknown_levels(self) -> list[str]:
-        """Returns the nodes that can be reached, and have not reported their level."""
-        nodes = self._directory.members.nodes
-        return [n for n in nodes if n not in self.levels and not self._directory.is_unreachable(n)]
-
     def may_sleep(self, key: str, now: float) -> tuple[str, ...] | None:
-        """Returns the members without which an election may sleep now, or None if it may not.
-
-        A node that is off counts with its last level. Without one it is passed over.
-        """
+        """Returns the members without which an election may sleep now, or None if it may not."""
         directory = self._directory
         record = directory.records.get(key)
-        older = any(
-            self.levels.get(n, LEVELS[SLEEP]) < LEVELS[SLEEP] for n in directory.members.nodes
-        )
-        if record is None or older or self.unknown_levels() or not directory.is_quiet(now):
+        if record is None or not directory.is_quiet(now):
             return None
         if directory.is_misplaced(key, now):
             return None

@@ -1,10 +1,10 @@
 """All nodes on one machine: `ballot cluster`.
 
-Each run has a folder on disk (authkey, record store, journals) and one in RAM (the copies). A run
-holds a lock in both folders. The next run deletes folders without a lock: their run was killed.
+A cluster keeps its elections in one folder on a disk: authkey, record store, journals and copies.
+With `--data-dir`, the copies are in RAM while it runs, and return to that folder at a clean stop.
 
-A cluster with `--dir` keeps both folders. After a clean stop its copies are on the disk, too.
-After a power cut, its elections continue from the journals: see `power_cut`.
+A temporary run has a new folder on disk, and one in RAM for the copies. It holds a lock in both.
+The next run deletes folders without a lock: their run was killed.
 """
 
 from __future__ import annotations
@@ -43,15 +43,14 @@ from ballot.cluster.node import (
     sleep_problems,
     tree_file,
 )
-from ballot.cluster.power_cut import AfterPowerCut, continue_elections, wait_for_writers
 from ballot.cluster.records import EtcdOptions
-from ballot.cluster.saved_copies import load_copies, save_copies
+from ballot.cluster.saved_copies import delete_copies, is_same_folder, load_copies, save_copies
 from ballot.cluster.sites import Sites
 from ballot.cluster.topology import DATA_CENTRES, EMBEDDED_MIN, embedded_members, parse_node
 from ballot.requests import HOST
 from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 from otp.core.system.file_systems import MissingFeature, lock_file
-from otp.core.system.files import PUBLIC, make_folder, write_file
+from otp.core.system.files import PUBLIC, make_folder, replacing, write_file
 
 BASE_PORT = 7400
 """Port of the host; the nodes have the following ports, in the order of their names."""
@@ -131,11 +130,13 @@ class Cluster:
     """An embedded cluster; it runs inside a `with` block.
 
     `etcd`: the record store is there, and not in a file of the run. With `kept_dir`, a folder on a
-    disk, its elections are there again at the next start.
+    disk, its elections are there again at the next start, also after a power cut. Without it, or
+    with `data_dir`, the copies are in RAM.
 
     With `web`, the web sites start after the nodes, while others already use the cluster.
-    With `live`, they show each ballot at once, which only demonstrations may do. `public_url` is
-    the address at which a proxy makes them public, with `{community}` in its host name.
+    With `list_votes`, they name all votes to every visitor. With `live`, they show each ballot at
+    once, which only demonstrations may do. `public_url` is the address at which a proxy makes them
+    public, with `{community}` in its host name.
 
     If the ports from `base_port` on are taken, a cluster with `other_ports` has the next free ones.
     `base_port` is right when it has started.
@@ -158,6 +159,7 @@ class Cluster:
         etcd: EtcdOptions | None = None,
         kept_dir: Path | None = None,
         web: bool = False,
+        list_votes: bool = False,
         live: bool = False,
         public_url: str = "",
         other_ports: bool = False,
@@ -172,21 +174,26 @@ class Cluster:
         self.id = secrets.token_hex(4)
         self._runs = (run_dir or default_run_dir()).absolute()  # the nodes run in another folder
         self._ram = (data_dir or RAM / f"ballot-{os.getuid()}").absolute()
+        self._kept = None if kept_dir is None else kept_dir.resolve()
+        self._in_ram = kept_dir is None or data_dir is not None
+        self._list_votes = list_votes
         self._live = live
         self.public_urls = public_urls(public_url) if public_url else {}
         self._web = web
         self._first_ports = [
             base_port + PORTS_APART * i for i in range(CLUSTERS_MAX if other_ports else 1)
         ]
+        if self._kept is not None and _is_locked(self._kept, KEPT_LOCK_TEXT):
+            raise _in_use(self._kept)  # its ports are in use too, but other ones would not help
         if not other_ports:
             _check_ports(self._addresses)
         check_owner(self._runs)
-        check_owner(self._ram)
+        if self._in_ram:
+            check_owner(self._ram)
+            delete_abandoned_runs(self._ram)
+            _check_free_bytes(self._ram, free_bytes_min)
         delete_abandoned_runs(self._runs)
-        delete_abandoned_runs(self._ram)
-        _check_free_bytes(self._ram, free_bytes_min)
         _check_on_disk(self._runs, "--run-dir")
-        self._kept = None if kept_dir is None else kept_dir.resolve()
         self._locks: list[int] = []
         self._created: list[Path] = []
         self._log = log
@@ -198,8 +205,6 @@ class Cluster:
         """The token of the officers."""
         self.host: otp.StartedNode
         self.sites = Sites({})
-        self.power_cut = AfterPowerCut()
-        """What the start has done about elections that had lost all copies."""
 
     def __enter__(self) -> Cluster:
         try:
@@ -210,6 +215,10 @@ class Cluster:
                 self._open_kept(self._kept)
             self.sockets = self._create_socket_dir()
             self._take_ports()
+            if self._kept is None:
+                self._write_node_files()
+            else:
+                self._take_over_copies(self._kept)
             self._start()
         except BaseException:
             self._clean_up()
@@ -220,7 +229,7 @@ class Cluster:
         try:
             with closing(self.sites):
                 self.host.close()
-            if self._kept is not None and self.host.wait() == 0:
+            if self._kept is not None and self._in_ram and self.host.wait() == 0:
                 self._save_copies(self._kept)
         finally:
             self._clean_up()
@@ -271,9 +280,6 @@ class Cluster:
         key = self.run_dir / "authkey"
         key.touch(mode=0o600)
         key.write_text(secrets.token_hex(32))
-        self._write_node_files()
-        store = self._etcd or str(self.run_dir / RECORDS)
-        self.power_cut = continue_elections(self.data_dir, self.run_dir / JOURNALS, store)
         environ = self.environ()
         tree = otp.load(tree_file(), tree="ballot", environ=environ)
         self.host = otp.start(
@@ -282,11 +288,6 @@ class Cluster:
             environ={**environ, FORKED_PACKAGE: "ballot"},
             preload=[*NODE_MODULES, *(SITE_MODULES if self._web else ())],
         )
-        try:
-            wait_for_writers(self.power_cut.continued, store)
-        except BaseException:  # such as Ctrl-C
-            self.host.close()
-            raise
         (self.run_dir / READY).write_text(str(self.base_port))
         if self._site_addresses:
             self.sites = Sites(self._site_addresses)
@@ -311,18 +312,21 @@ class Cluster:
                 sleep_idle=self._sleep_idle,
                 web=self._site_options(parse_node(node).data_centre),
             )
-            (self.run_dir / f"{node}.yaml").write_bytes(msgspec.json.encode(file))
+            path = self.run_dir / f"{node}.yaml"
+            with replacing(path, mode=PUBLIC, durable=self._kept is not None) as written:
+                written.write(msgspec.json.encode(file))
 
     def _site_options(self, community: str) -> SiteOptions:
         public_name = urlsplit(self.public_urls.get(community, "")).hostname or ""
+        options = SiteOptions(
+            public_name=public_name, sites=self.public_urls, list_votes=self._list_votes
+        )
         if not self._site_addresses:  # people can start sites with `ballot web`
-            return SiteOptions(public_name=public_name, sites=self.public_urls)
+            return options
         port = int(self._site_addresses[community].rpartition(":")[2])
         local = {name: f"http://{address}" for name, address in self._site_addresses.items()}
         sites = self.public_urls or local
-        return SiteOptions(
-            port=port, public_name=public_name, sites=sites, local=local, live=self._live
-        )
+        return replace(options, port=port, sites=sites, local=local, live=self._live)
 
     def _only_own_nodes(self, tree: otp.Supervisor) -> otp.Supervisor:
         """Returns the tree with the nodes of this cluster, and without sites."""
@@ -357,21 +361,18 @@ class Cluster:
         try:
             self.run_dir = self._lock_kept(kept)
             if (kept / ID).exists():
-                self.id = (kept / ID).read_text() or self.id  # older versions did not sync it
+                self.id = (kept / ID).read_text() or self.id  # a crash can leave it empty
             before = {path.stem for path in (kept / JOURNALS).glob("*.sqlite")}
             if missing := sorted(before - {*self.nodes}):
                 raise ClusterError(
                     f"{kept} has copies on {len(before)} nodes, including {missing[0]}; start it "
                     f"with --nodes {len(before)}"
                 )
-            make_folder(self._ram, parents_mode=0o777)  # private, or the next start refuses it
-            self.data_dir = self._lock_kept(self._ram / self.id)
+            self.data_dir = kept / COPIES
+            if self._in_ram:
+                make_folder(self._ram, parents_mode=0o777)  # private, or the next start refuses it
+                self.data_dir = self._lock_kept(self._ram / self.id)
             write_file(kept / ID, self.id, mode=PUBLIC)
-            try:
-                load_copies(kept / COPIES, self.data_dir)
-            except OSError as error:
-                problem = f"{error.strerror}; the elections are still saved in {kept}; {_ENLARGE}"
-                raise ClusterError(f"{self.data_dir}: {problem}") from error
             _delete_sockets(kept, self.id)
             self._created.append(kept / READY)
             (kept / READY).unlink(missing_ok=True)
@@ -382,6 +383,48 @@ class Cluster:
             self._created.append(link)
         except OSError as error:
             raise ClusterError(f"{error.filename2 or error.filename}: {error.strerror}") from error
+
+    def _take_over_copies(self, kept: Path) -> None:
+        """Moves the copies from where the last run has left them, and writes the nodes' files.
+
+        Those files say where the copies are, so they change while the copies are on the disk.
+        Raises ClusterError.
+        """
+        disk, left = kept / COPIES, self._left_in_ram(kept)
+        try:
+            if left is not None:
+                self._lock_kept(left)
+                if not disk.exists():
+                    save_copies(left, disk)
+                delete_copies(left)
+            self._write_node_files()
+            if not self._in_ram:
+                make_folder(disk)
+        except OSError as error:
+            raise ClusterError(
+                f"{kept}: {error.strerror}; nothing is lost: check the free space and the "
+                "permissions, then start the cluster again before this machine restarts"
+            ) from error
+        if self._in_ram:
+            try:
+                load_copies(disk, self.data_dir)
+            except OSError as error:
+                problem = f"{error.strerror}; the elections are still saved in {kept}; {_ENLARGE}"
+                raise ClusterError(f"{self.data_dir}: {problem}") from error
+
+    def _left_in_ram(self, kept: Path) -> Path | None:
+        """Returns the folder in RAM that a killed run has left, unless this run uses it too."""
+        try:
+            text = (kept / f"{self.nodes[0]}.yaml").read_bytes()
+            last = msgspec.json.decode(text, type=_Folders)
+        except FileNotFoundError, msgspec.DecodeError:  # a power cut has also emptied the RAM
+            return None
+        left = Path(last.memory_dir)
+        if left.name != self.id or not os.path.exists(left / LOCK):
+            return None
+        if Path(last.disk_dir) != kept and (kept / COPIES).exists():
+            return None  # this folder was copied, and what is in RAM belongs to the original
+        return None if is_same_folder(left, self.data_dir) else left
 
     def _lock_kept(self, path: Path) -> Path:
         check_owner(path)
@@ -395,9 +438,7 @@ class Cluster:
         except MissingFeature as error:
             raise ClusterError(str(error)) from error
         except BlockingIOError:
-            raise ClusterError(
-                f"{path}: another cluster is using this folder; stop that cluster first"
-            ) from None
+            raise _in_use(path) from None
         if os.pread(lock, len(KEPT_LOCK_TEXT) + 1, 0) not in (b"", KEPT_LOCK_TEXT):
             raise ClusterError(f"{path} already contains other files; choose a new or empty folder")
         os.pwrite(lock, KEPT_LOCK_TEXT, 0)
@@ -434,6 +475,20 @@ class Cluster:
         for lock in self._locks:
             os.close(lock)
         self._locks.clear()
+
+
+class _Folders(msgspec.Struct):
+    """A part of `NodeFile` that every version has."""
+
+    disk_dir: str
+    memory_dir: str
+
+
+def _in_use(folder: Path) -> ClusterError:
+    return ClusterError(
+        f"{folder}: another cluster is using this folder; stop that cluster first, or start this "
+        "one with --temporary, or with its own --dir and --base-port"
+    )
 
 
 class RunningCluster(NamedTuple):
@@ -510,7 +565,8 @@ def running_clusters(run_dir: Path | None = None) -> list[Path]:
         runs = run_dir or default_run_dir()
     except ClusterError:  # a user without a home must name the folder
         return []
-    return [path for path in (runs, *sorted(runs.glob("*"))) if _is_locked(path)]
+    texts = LOCK_TEXT, KEPT_LOCK_TEXT, SERVER_LOCK_TEXT
+    return [path for path in (runs, *sorted(runs.glob("*"))) if _is_locked(path, *texts)]
 
 
 def _first_port(run: Path) -> str:
@@ -535,8 +591,8 @@ def _open_lock(run: Path, *texts: bytes) -> BinaryIO:
     raise FileNotFoundError(run / LOCK)  # other programs have lock files, too
 
 
-def _is_locked(run: Path) -> bool:
-    with suppress(OSError), _open_lock(run, LOCK_TEXT, KEPT_LOCK_TEXT, SERVER_LOCK_TEXT) as lock:
+def _is_locked(run: Path, *texts: bytes) -> bool:
+    with suppress(OSError), _open_lock(run, *texts) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -545,7 +601,7 @@ def _is_locked(run: Path) -> bool:
 
 
 def default_run_dir(kind: str = "runs") -> Path:
-    """Folder on disk for the clusters of this user. Those of demos have another one."""
+    """Folder on disk for the running clusters of this user, or for their files of another kind."""
     base = os.environ.get("XDG_STATE_HOME") or with_home(Path("~/.local/state"))
     return Path(base) / "ballot" / kind
 

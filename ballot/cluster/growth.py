@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from ballot.cluster.recovery import is_single, voters
+from ballot.cluster.saved_copies import has_copies
 from ballot.cluster.topology import COPIES
-from otp.copies.copy_requests import COPY_FILE
 from otp.copies.records import Records
 from otp.core.system.disks import RAM_FILE_SYSTEMS, file_system_of
 
@@ -41,20 +41,20 @@ def same_key_text(key: str, one: str, other: str) -> str:
     )
 
 
-def why_not_to_join(records: Records, node: str, memory: Path, disk: Path) -> str:
+def why_not_to_join(records: Records, node: str, folder: Path, disk: Path) -> str:
     """Returns why a former single server must not start as a node, or an empty text.
 
-    The cluster would take its logs for old copies of other elections, and delete them. Raises
-    CoordinationError.
+    The cluster would take its logs for old copies of other elections, and delete them. `folder`
+    has the node's copies. Raises CoordinationError.
     """
     from ballot.actors.journal import NodeJournal
 
     former = disk / SERVER_LOGS
-    if _has_copies(former / node) and not _has_copies(memory / node):
+    if has_copies(former / node) and not has_copies(folder):
         return f"the elections of {node} are in {former}; set its `memory_dir` to that folder"
-    if file_system_of(str(memory)) in RAM_FILE_SYSTEMS:  # it never was a single server
+    if file_system_of(str(folder)) in RAM_FILE_SYSTEMS:  # it never was a single server
         return ""
-    copies = NodeJournal(disk / f"{node}.sqlite", memory / node).logs("")  # opens no journal
+    copies = NodeJournal(disk / f"{node}.sqlite", folder).logs("")  # opens no journal
     for log in filter(is_single, voters([*copies])):
         record = records.read(log.key)
         if record is not None and (record.authoritative or record.members) != (node,):
@@ -63,7 +63,3 @@ def why_not_to_join(records: Records, node: str, memory: Path, disk: Path) -> st
                 f"cannot join. Nothing is lost: {_WAY_BACK}"
             )
     return ""
-
-
-def _has_copies(folder: Path) -> bool:
-    return any(folder.glob(f"*/{COPY_FILE}"))

@@ -110,7 +110,7 @@ class Manager(otp.GenServer):
 
     def __init__(
         self,
-        data_dir: str,
+        copies_dir: str,
         token_file: str,
         *,
         id: str = "",
@@ -128,14 +128,14 @@ class Manager(otp.GenServer):
         """
         self.copies = int(copies)
         self.copy_args = {
-            "data_dir": data_dir,
+            "copies_dir": copies_dir,
             "token_file": token_file,
-            "on_disk": is_on_disk(data_dir),
+            "on_disk": is_on_disk(copies_dir),
             "alone": self.copies == 1,
             "sleep_after": seconds_of(SLEEP_AFTER if sleep_after == "" else sleep_after),
             "sleep_idle": seconds_of(SLEEP_IDLE if sleep_idle == "" else sleep_idle),
         }
-        self.data_dir = data_dir
+        self.copies_dir = copies_dir
         self.id = id
         self.certificate_expires_at = float(certificate_expires_at)
         self.officers = Officers(read_token(Path(token_file)))
@@ -181,7 +181,7 @@ class Manager(otp.GenServer):
         sender: otp.From[Any],
     ) -> Any:
         if isinstance(request, MaySleep):
-            return self.dormant_copies.may_sleep(request.key)
+            return self.dormant.may_sleep(request.key, time.monotonic())
         if isinstance(request, HasCopy):
             has_copy = self.dormant_copies.has_copy(request.key)
             if not has_copy:
@@ -306,8 +306,8 @@ class Manager(otp.GenServer):
         self, key: str, node: str, left: set[str], found: list[str], error: Exception | None
     ) -> None:
         """Goes on when all nodes have replied, or cannot."""
-        if error is None or isinstance(error, otp.Undecodable):  # an older version cannot tell
-            self.searches[key][node] = error is None and key in found
+        if error is None:
+            self.searches[key][node] = key in found
         left.discard(node)
         if left:
             return
@@ -433,7 +433,6 @@ class Manager(otp.GenServer):
                 self._copy_exited(ref, reason)
             case otp.NodeUp(node):
                 self.directory.node_up(node, time.monotonic())
-                self.dormant.levels.pop(node, None)
             case otp.NodeLost(node):
                 self.directory.node_lost(node, time.monotonic())
             case Wake():
@@ -565,10 +564,11 @@ class Manager(otp.GenServer):
 
         Its copy would stop as soon as it writes, and another one would take over.
         """
-        lacks_events = error is None and not set(EVENT_KINDS) <= set(info.events)
-        if lacks_events or isinstance(error, otp.Undecodable):
+        if error is not None:
+            return
+        if not set(EVENT_KINDS) <= set(info.events):
             self.directory.node_is_older(step.node)
-        elif error is None:
+        else:
             self.send(copy_address(key, self.node), step)
 
     # ------------------------------------------------------------ elections that sleep
@@ -600,7 +600,7 @@ class Manager(otp.GenServer):
     # ------------------------------------------------------------ copies of this node
 
     def _folder(self, key: str) -> str:
-        return os.path.join(self.data_dir, self.node, slug(key))
+        return os.path.join(self.copies_dir, slug(key))
 
     def _children_listed(self, children: list[otp.ChildInfo], error: Exception | None) -> None:
         """Finds the previous manager's copies: dormant ones would not be started again."""

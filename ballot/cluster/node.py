@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import secrets
 import shutil
 import stat
@@ -34,7 +33,14 @@ import otp
 from ballot.authorization import read_token
 from ballot.cluster.growth import why_not_to_join
 from ballot.cluster.records import EtcdOptions, open_election_records
-from ballot.cluster.saved_copies import delete_copies, load_copies, save_copies
+from ballot.cluster.saved_copies import (
+    delete_copies,
+    has_copies,
+    is_same_folder,
+    is_saved,
+    load_copies,
+    save_copies,
+)
 from ballot.cluster.topology import COPIES, TopologyError, parse_node
 from ballot.installation import Installation
 from ballot.requests import COORDINATION
@@ -45,6 +51,7 @@ from otp.core.network import tcp
 from otp.core.system.disks import is_on_disk
 from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
+from otp.core.text import parse_duration
 from otp.telemetry.certificates import expiry_text
 
 CONFIG: Final = "BALLOT_CONFIG"
@@ -55,6 +62,8 @@ FREE_BYTES_MIN: Final = 16 << 20
 """With less space, a server creates no election, and may take no ballots."""
 SERVER_LOCK_TEXT: Final = b"The folder of a server (`ballot serve`).\n"
 """The content of the lock file in that folder, by which other commands find the server."""
+EARLIER_MEMORY_DIR: Final = Path("/dev/shm/ballot")
+"""Where 0.9.0 and earlier stored copies by default. A node takes over its own from there."""
 TREE_FILE: Final = "supervisors.yaml"
 EVERYWHERE: Final = ("0.0.0.0", "[::]")
 """Hosts on which a node can listen, but to which others cannot connect."""
@@ -67,7 +76,6 @@ REPORT_SECONDS: Final = 60.0
 EXPIRY_WARNING_SECONDS: Final = 30 * 86_400.0
 SLEEP_AFTER: Final = "21d"
 SLEEP_IDLE: Final = "10m"
-_UNIT_SECONDS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 
 
 class SiteOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,8 +94,9 @@ class SiteOptions(msgspec.Struct, frozen=True, kw_only=True):
     `{MI: "http://127.0.0.1:7480"}`. They never appear in links."""
     name: str = ""
     """The name of the organisation, as shown on pages and in emails."""
-    list_votes: bool = True
-    """Whether the site lists its votes. If `false`, visitors need the link to a vote to find it."""
+    list_votes: bool = False
+    """Whether the site lists its votes for every visitor. By default, visitors need the link to a
+    vote to find it."""
     live: bool = False
     """Update the number of ballots as soon as each one arrives. Use this only for demonstrations,
     because it reveals when each person votes."""
@@ -128,12 +137,17 @@ class NodeFile(msgspec.Struct, frozen=True, kw_only=True):
     """The number of copies of each election: 5 in a cluster, or 1 on a single server. A single copy
     requires `records_file`, and a `memory_dir` on a disk."""
     disk_dir: str = "/var/lib/ballot"
-    """The folder for data that must survive a reboot, such as the journal and the node's id."""
-    memory_dir: str = "/dev/shm/ballot"
-    """The folder for the copies of elections, normally in RAM. If it is on a disk, every change
-    waits until it has been written to that disk."""
+    """The folder for data that must survive a reboot: the copies of elections, the journal and the
+    node's id."""
+    memory_dir: str = ""
+    """Keep the copies of elections in this folder instead of `disk_dir`. In RAM, such as
+    `/dev/shm/ballot`, no ballot waits for a disk, but a power cut can lose confirmed ballots. If
+    you change this, the node moves its copies at its next start."""
     socket_dir: str = "/run/ballot"
     """The folder for the Unix sockets through which `ballot` and `otp` commands reach the node."""
+    key_dir: str | None = None
+    """The folder in which a single server keeps the working keys of secret votes. It must be on a
+    disk, and outside `disk_dir`. `ballot serve` sets it to `~/.local/state/ballot/keys`."""
     network_timeout: float | str = "1s"
     """Another node is considered lost if no packet arrives from its machine for this long."""
     metrics: str | None = None
@@ -155,6 +169,16 @@ class NodeFile(msgspec.Struct, frozen=True, kw_only=True):
         return self.address or self.listen
 
     @property
+    def copies_on_disk(self) -> Path:
+        """The folder in which the node's copies run by default, and others are saved."""
+        return Path(self.disk_dir, f"copies-{self.name}")
+
+    @property
+    def copies_dir(self) -> Path:
+        """The folder in which the node's copies run."""
+        return Path(self.memory_dir, self.name) if self.memory_dir else self.copies_on_disk
+
+    @property
     def installation(self) -> Installation:
         """The kind of installation, which decides what the pages of this node's site claim."""
         return Installation(
@@ -163,6 +187,7 @@ class NodeFile(msgspec.Struct, frozen=True, kw_only=True):
             name=self.web.name,
             lists_votes=self.web.list_votes,
             local=tuple(self.web.local.items()),
+            key_dir=self.key_dir or "",
         )
 
     def options(self) -> dict[str, Any]:
@@ -192,11 +217,7 @@ def load_node(path: Path) -> NodeFile:
 
 def seconds_of(duration: float | str) -> float:
     """Converts a duration such as 90, "10m" or "21d" to seconds. Raises ValueError."""
-    text = duration if isinstance(duration, str) else f"{duration:f}"
-    match = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]{1,12})?)(ms|s|m|h|d)?", text)
-    if match is None:
-        raise ValueError(f"{duration!r} is not a duration: use seconds, or 30s, 10m, 12h or 21d")
-    return float(match[1]) * _UNIT_SECONDS[match[2] or "s"]
+    return parse_duration(duration if isinstance(duration, str) else f"{duration:f}")
 
 
 def sleep_problems(after: float | str, idle: float | str) -> Iterator[tuple[tuple[str, ...], str]]:
@@ -289,10 +310,14 @@ def join(
 
 def node_id(folder: Path, name: str) -> str:
     """Returns the id of a node on this machine. Creates it at the first start."""
-    path = folder / f"{name}.id"
+    path = _id_file(folder, name)
     if not path.exists():
         write_file(path, secrets.token_hex(8))
     return path.read_text()
+
+
+def _id_file(folder: Path, name: str) -> Path:
+    return folder / f"{name}.id"
 
 
 def node_answers(address: str, tls: otp.TlsFiles | None) -> bool:
@@ -329,7 +354,7 @@ def node_tree(file: NodeFile, id: str = "") -> otp.Supervisor:
     environ = {
         **os.environ,
         "BALLOT_RUN": file.disk_dir,
-        "BALLOT_DATA": file.memory_dir,
+        "BALLOT_DATA": str(file.copies_dir),
         "BALLOT_TOKEN": file.token_file,
         "BALLOT_ID": id,
         "BALLOT_COPIES": str(file.copies),
@@ -424,6 +449,8 @@ def check_files(file: NodeFile) -> None:
         raise ClusterError(f"{file.token_file}: {error.strerror}") from error
     if not token:
         raise ClusterError(f"{file.token_file} is empty; `openssl rand -hex 24` generates a token")
+    if file.copies == 1 and not file.memory_dir:
+        raise ClusterError("`copies: 1` needs a `memory_dir`; choose a folder on a disk")
     if file.copies == 1 and not is_on_disk(file.memory_dir):
         raise ClusterError(
             f"{file.memory_dir} is in RAM, so a reboot would delete the only copy of each "
@@ -440,25 +467,19 @@ def run_node(file: NodeFile, more: otp.Supervisor | None = None) -> NoReturn:
     """
     check_files(file)
     node_tree(file)  # reports mistakes before the node waits for the record store
-    memory, disk = Path(file.memory_dir), Path(file.disk_dir)
-    for folder in (memory, disk):
+    for folder in (file.copies_dir.parent, Path(file.disk_dir)):
         check_owner(folder)
         make_folder(folder)
-    id = node_id(disk, file.name)
-    nodes = join_when_possible(file, id)
     _lock(file)
-    _load_saved(file)
+    take_over_copies(file)
+    id = node_id(Path(file.disk_dir), file.name)
+    nodes = join_when_possible(file, id)
     tree = node_tree(file, id)
     options = {**file.options(), "peers": nodes.addresses}
     if more is not None:
         options["preload"] = [name for t in (tree, more) if t.node for name in t.node.preload]
         tree = replace(tree, children=[*tree.children, *more.children])
     otp.become(tree, log=file.log, **options)
-
-
-def _saved(file: NodeFile) -> tuple[Path, Path]:
-    """The copies of a node in RAM, and their place on the disk while it is stopped."""
-    return Path(file.memory_dir, file.name), Path(file.disk_dir, f"copies-{file.name}")
 
 
 def _lock(file: NodeFile) -> int:
@@ -483,32 +504,114 @@ def save_node(file: NodeFile) -> None:
 
     Raises ClusterError if the node runs, and OSError.
     """
-    ram, disk = _saved(file)
     lock = _lock(file)
-    if ram.exists() and not disk.exists():
-        save_copies(ram, disk)
-    os.close(lock)
-
-
-def _load_saved(file: NodeFile) -> None:
-    """Loads the copies that were saved after the last stop, if the machine has lost its memory."""
-    ram, disk = _saved(file)
-    make_folder(ram)
     try:
-        if any(ram.iterdir()):
-            delete_copies(disk)
+        if file.copies > 1 and (current := _current_folder(file)) != file.copies_on_disk:
+            _save(current, file)
+    finally:
+        os.close(lock)
+
+
+def take_over_copies(file: NodeFile) -> None:
+    """Moves the copies of a stopped node to its `copies_dir`, and deletes all older ones.
+
+    Every move leads through the folder on the disk: see `saved_copies`. Raises ClusterError.
+    """
+    target, disk = file.copies_dir, file.copies_on_disk
+    try:
+        current = _current_folder(file)
+        if current not in (target, disk):
+            _save(current, file)
+        for folder in _other_folders(file):
+            delete_copies(folder)
+        make_folder(target)
+        if file.copies > 1 and _last_folder(file) != target:  # a single server never moves
+            write_file(_place_file(file), _place_head(file) + os.fsencode(target))
+        if target == disk:
             return
-        load_copies(disk, ram)
+        if has_copies(disk):
+            load_copies(disk, target)
+        else:
+            delete_copies(disk)
     except OSError as error:
-        text = "free some space, then start the node again; its elections are still on the disk"
-        raise ClusterError(f"{ram}: {error.strerror}; {text}") from error
+        raise ClusterError(
+            f"cannot move the copies of {file.name} to {target}: {error.strerror}; nothing is "
+            "lost: check the free space and the permissions, then start the node again"
+        ) from error
+
+
+def _save(current: Path, file: NodeFile) -> None:
+    if has_copies(current):
+        delete_copies(file.copies_on_disk)  # it has none
+        save_copies(current, file.copies_on_disk)
+
+
+def _current_folder(file: NodeFile) -> Path:
+    """Returns the folder with the node's latest copies. Raises ClusterError if two may be."""
+    if has_copies(file.copies_on_disk):
+        return file.copies_on_disk
+    found = [folder for folder in (file.copies_dir, *_other_folders(file)) if has_copies(folder)]
+    if len(found) > 1:  # an earlier version has run with another `memory_dir` meanwhile
+        raise ClusterError(
+            f"{file.name} has copies in both {found[0]} and {found[1]}; delete the folder that it "
+            "did not use in its last run, unless another node uses it, then start the node again"
+        )
+    return found[0] if found else file.copies_dir
+
+
+def _other_folders(file: NodeFile) -> list[Path]:
+    """Returns the folders in which the node may have left copies, apart from its two own ones."""
+    found = [file.copies_dir, file.copies_on_disk]
+    for folder in (_last_folder(file), _earlier_folder(file)):
+        with suppress(ClusterError):  # anybody can create a folder in /dev/shm
+            if folder and os.path.isdir(folder):
+                check_owner(folder.parent)
+                check_owner(folder)
+                if not any(is_same_folder(folder, known) for known in found):
+                    found.append(folder)
+    return found[2:]
+
+
+def _earlier_folder(file: NodeFile) -> Path | None:
+    """Returns the default folder of earlier versions, if one may have run this node there.
+
+    Otherwise it can belong to a running node with the same name, whose lock is in its own disk.
+    """
+    ram, disk = EARLIER_MEMORY_DIR / file.name, file.copies_on_disk
+    if file.memory_dir or not os.access(ram, os.R_OK | os.X_OK):
+        return None
+    if not _place_file(file).exists():  # an upgrade, or a new node
+        is_own = _id_file(Path(file.disk_dir), file.name).exists()
+    elif (last := _last_folder(file)) == disk:  # a rollback takes that folder, and may save it
+        is_own = not disk.exists() or is_saved(ram, disk)
+    else:  # only so that `_current_folder` refuses to choose
+        is_own = last is not None and has_copies(last) and has_copies(ram) and not has_copies(disk)
+    return ram if is_own else None
+
+
+def _place_file(file: NodeFile) -> Path:
+    """Returns the file that names the `copies_dir` of the node's last run."""
+    return Path(file.disk_dir, f"{file.name}.place")
+
+
+def _place_head(file: NodeFile) -> bytes:
+    """Returns that file's first line. By it, a copy of `disk_dir` leaves the original alone."""
+    return os.fsencode(Path(file.disk_dir).resolve()) + b"\n"
+
+
+def _last_folder(file: NodeFile) -> Path | None:
+    with suppress(FileNotFoundError):
+        text, head = _place_file(file).read_bytes(), _place_head(file)
+        if text.startswith(head):
+            return Path(os.fsdecode(text.removeprefix(head)))
+    return None
 
 
 def join_when_possible(file: NodeFile, id: str) -> ClusterNodes:
     """Adds the node to the list of nodes. Waits for the record store, and reports that."""
     records = open_election_records(file.etcd or file.records_file or "")
     answers = partial(node_answers, tls=file.tls)
-    reported_at, folders = float("-inf"), (Path(file.memory_dir), Path(file.disk_dir))
+    reported_at, folders = float("-inf"), (file.copies_dir, Path(file.disk_dir))
     while True:
         try:
             if file.copies > 1 and (why := why_not_to_join(records, file.name, *folders)):

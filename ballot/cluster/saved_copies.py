@@ -1,14 +1,18 @@
-"""Keeps the copies of a stopped node or cluster on disk until its next start.
+"""Moves the copies of a stopped node or cluster between their folder on the disk and another one.
 
-After a stop, all copies are saved from RAM to a folder on a disk. At the next start they move back
-before any node starts. Such copies have forgotten nothing, so they vote as before (R8).
+Copies normally run in that folder on the disk. Those that run in RAM are saved there after a stop,
+and move back before any node starts. Such copies have forgotten nothing, so they vote as before
+(R8).
 
-This is safe because each saved copy is used only once: the folder on the disk is gone before a node
-starts. Otherwise a second power failure would bring back copies without their latest promises.
+A copy that lacks its latest promises must never vote. One rule ensures that: **if the folder on the
+disk has copies, they are the current ones.** It gets its name only when all its files are synced,
+and loses it before a node runs elsewhere. So a move can be killed at any point, and start again.
+Earlier versions keep this rule too, and use the same folder, which allows a rollback.
 """
 
 from __future__ import annotations
 
+import filecmp
 import os
 import shutil
 from pathlib import Path
@@ -21,11 +25,34 @@ SYNCS_MAX = 32
 """Files that wait for the disk at the same time. The file system commits them together."""
 
 
+def has_copies(folder: Path) -> bool:
+    """Returns whether the folder of a node has the copy of any election."""
+    return any(folder.glob(f"*/{COPY_FILE}"))
+
+
+def is_same_folder(one: Path, other: Path) -> bool:
+    """Returns whether two paths lead to one folder, also through a link or a mount."""
+    return one == other or (one.exists() and other.exists() and one.samefile(other))
+
+
+def is_saved(ram: Path, disk: Path) -> bool:
+    """Returns whether a folder has copies, and the disk has exactly the same ones."""
+    names = [file.relative_to(ram) for file in ram.glob(f"*/{COPY_FILE}")]
+    return bool(names) and all(
+        (disk / name).exists() and filecmp.cmp(ram / name, disk / name, shallow=False)
+        for name in names
+    )
+
+
 def save_copies(ram: Path, disk: Path) -> None:
     """Saves all copies. They are on the disk when this returns. Raises OSError."""
     unfinished = disk.with_name(f"{disk.name}.new")
     shutil.rmtree(unfinished, ignore_errors=True)
-    _copy(ram, unfinished)
+    try:
+        _copy(ram, unfinished)
+    except OSError:  # a full disk gets its space back
+        shutil.rmtree(unfinished, ignore_errors=True)
+        raise
     unfinished.rename(disk)
     sync(disk.parent)
 
@@ -46,13 +73,13 @@ def load_copies(disk: Path, ram: Path) -> None:
     delete_copies(disk)
 
 
-def delete_copies(disk: Path) -> None:
-    """Deletes saved copies, if there are any: all or none of them. Raises OSError."""
-    used = disk.with_name(f"{disk.name}.old")
+def delete_copies(folder: Path) -> None:
+    """Deletes a folder of copies, if it exists: all or none of them. Raises OSError."""
+    used = folder.with_name(f"{folder.name}.old")
     shutil.rmtree(used, ignore_errors=True)
-    if disk.exists():
-        disk.rename(used)
-        sync(disk.parent)
+    if folder.exists():
+        folder.rename(used)
+        sync(folder.parent)
         shutil.rmtree(used, ignore_errors=True)
 
 

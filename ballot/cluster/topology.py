@@ -19,7 +19,7 @@ import otp
 from ballot.requests import MANAGER
 from otp.copies.directory import NodeList
 
-COPIES: Final = 5  # one writer, four followers; two of the copies may lose their RAM
+COPIES: Final = 5  # one writer, four followers; two of the copies may be lost
 DATA_CENTRES: Final = ("CA", "MI", "NY", "TX")
 ZONES: Final = ("A", "B")
 LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})  # the hosts of this machine

@@ -15,17 +15,16 @@ import msgspec
 from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.installation import CallAddress
-from ballot.requests import NodeInfo
 
 REPORT_OF_BALLOTS: Final = "report_opening.report.ballots"
 PAPER_TOTALS: Final = "paper_totals"
 """A question with several marks is sealed with this rule if all nodes and sites can read it."""
-SLEEP: Final = "record.asleep"
-"""Managers ask for this level before an election sleeps: older nodes would miss its writer."""
 ONE_HOLDER: Final = "holders=1"
 """A secret vote whose envelopes a single server opens."""
 SMALL_BOX: Final = "small_box"
 """A secret vote is sealed with this rule as soon as all nodes and sites can read it."""
+EDITION: Final = "edition"
+"""A new vote gets the current edition as soon as all nodes and sites can read it."""
 BACKUP_RESTORED: Final = "backup_restored"
 """`BackupRestored` shares its kind with `EpochStarted`, but older versions do not know its tag."""
 
@@ -44,7 +43,6 @@ LEVELS: Final = {
     "contest.rules.majorities": 6,
     "contest.rules.quorums": 6,
     REPORT_OF_BALLOTS: 7,
-    SLEEP: 8,
     ONE_HOLDER: 9,
     BACKUP_RESTORED: 9,
     "contest.rules.casting_vote": 10,
@@ -55,6 +53,9 @@ LEVELS: Final = {
     "contest.rules.transfer=meek": 12,
     "contest.rules.bloc": 12,
     "contest.rules.min_turnout": 12,
+    EDITION: 13,
+    m.CommandPermitted.kind: 13,
+    "contest.rules.vacant_seats": 13,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()
@@ -83,7 +84,7 @@ class SiteInfo(msgspec.Struct, frozen=True):
 
     name: str
     events: tuple[str, ...] = ()
-    version: str = "0.1.0"
+    version: str = "unknown"
     level: int = 0
     public_key: str | None = None
 
@@ -114,14 +115,6 @@ def _parts(value: Any, path: str = "") -> Iterator[str]:
         yield f"{path.removesuffix('.')}={value}"
 
 
-def node_version(info: NodeInfo | None) -> Version:
-    """Returns the version of a node, by its answer to `GetNodeInfo`; None: it does not know it."""
-    if info is None:
-        return Version("0.1.0", 0)
-    # The last nodes without a level name their events.
-    return Version(info.version, info.level or (2 if info.events else int("codes" in info.rolls)))
-
-
 async def ask_site(url: CallAddress) -> tuple[int, SiteInfo | None]:
     """Returns the status of the site at an address, and what it says of itself.
 
@@ -141,11 +134,8 @@ async def ask_site(url: CallAddress) -> tuple[int, SiteInfo | None]:
 
 async def site_version(url: CallAddress) -> Version | None:
     """Returns the version of the site at an address, None if it does not answer."""
-    status, info = await ask_site(url)
-    if info is not None:
-        return Version(info.version, info.level or (2 if info.events else 1))
-    # With any other status, a proxy answers whose site does not run.
-    return Version("0.1.0", 0) if status == 404 else None
+    _, info = await ask_site(url)
+    return None if info is None else Version(info.version, info.level)
 
 
 def upgrade_first(names: Sequence[str]) -> str:

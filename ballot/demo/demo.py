@@ -196,7 +196,7 @@ class Demo:
         return {"command_id": new_id(), "key": self._key, "actor": OFFICER}
 
     async def _record(self, elections: Elections, command: Command) -> Recorded:
-        reply = await elections.command(command)
+        reply = await elections.send(command)  # the dataset's rules are complete
         if not isinstance(reply, Recorded):
             raise DemoError(f"{type(command).__name__} was refused: {reply.text}")
         return reply

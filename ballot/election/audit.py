@@ -32,6 +32,7 @@ COMMANDS: Final[dict[type[m.Event], type[m.Command]]] = {
     m.BallotCasted: m.CastBallot,
     m.BallotReplaced: m.CastBallot,
     m.ActionDeclined: m.DeclineAction,
+    m.CommandPermitted: m.PermitCommand,
     m.LinksDownloaded: m.ReportDownload,
     m.BackupMade: m.ReportDownload,
     m.EnvelopeCasted: m.CastEnvelope,

@@ -10,7 +10,8 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
-from typing import ClassVar, Final, Literal, TypeAlias, get_args
+from enum import StrEnum
+from typing import ClassVar, Final, Literal, TypeAlias, cast, get_args
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -50,10 +51,17 @@ class Candidate(msgspec.Struct, frozen=True):
     write_in: bool = False
     """Marks an undeclared write-in, for the rule `undeclared_write_ins_eliminated_first`."""
     none_of_the_above: bool = False
-    """Marks the option "none of the above". If it wins, its seat remains vacant. It can win only
-    one seat."""
+    """Marks the option "none of the above". If it wins, its seat remains vacant. With several
+    seats, it can leave all of them vacant: see the rule `vacant_seats`."""
     about: str | UnsetType = UNSET
     """A description that the ballot paper shows below the name. Requires `roll="codes"`."""
+
+
+class Unchosen(StrEnum):
+    """The default of `tie`. It equals "lot" and is encoded so, but a method may replace it."""
+
+    LOT = "lot"
+    __repr__ = str.__repr__
 
 
 class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,14 +70,14 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Rules from `quota` onwards are not encoded unless they are set, so the hash of a definition
     stays the same when a version adds rules. A new rule must also have the default UNSET.
 
-    The defaults are not the rules that a method prescribes: see `validation.new_rules`.
+    In a new election, the rules of the method replace the defaults: see `method_rules`.
     """
 
     overvote: Overvote | None = None
     """How to treat an overvote. On a ranked ballot, this means several candidates at one rank:
     `skip` ignores that rank, and `exhaust` ignores it and all later ranks. On other ballots, it
     means too many choices, and the only value is `not-counted`. For ranked methods, the default is
-    `skip` in an election file, and `exhaust` in Python."""
+    `skip`."""
     max_skipped_ranks: int | None = None
     """Ranked ballots: how many consecutive ranks may be empty. After a longer gap, the rest of the
     ballot is ignored. By default, any number of empty ranks is skipped."""
@@ -85,11 +93,11 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stop: StopRule = "majority-of-continuing"
     """IRV: `majority-of-continuing` ends the count as soon as a candidate has more than half of the
     ballots that are not exhausted. `two-remain` continues until only two candidates are left."""
-    tie: TieRule = "lot"
+    tie: TieRule = cast(TieRule, Unchosen.LOT)
     """How to break a tie. `lot` draws lots. `most-recent-difference-then-lot` (IRV and STV) first
     looks for the latest round in which the tied candidates had different totals. `officers` leaves
     the decision to the officers; it is only available for plurality, approval and motions in votes
-    that are prepared in a browser."""
+    that are prepared in a browser. The default depends on the method."""
     winner: Literal["most-votes", "most-approvals"] | None = None
     """Plurality and approval: records how the winner is determined. It does not affect the
     count."""
@@ -104,7 +112,7 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     transfer: Literal["weighted-inclusive-gregory", "meek"] | UnsetType = UNSET
     """STV: all ballots of an elected candidate are transferred, each at a fraction of its value.
     This applies even if the rule is not set. `stv-meek` needs `meek`, so that older versions refuse
-    the vote. Election files and the officers' form set it for you."""
+    the vote. It is set for you."""
     one_transfer_per_stage: bool | UnsetType = UNSET
     """STV, except Meek: transfer only the largest surplus between two rounds. By default, only
     `stv-scottish-wigm` does this."""
@@ -140,7 +148,7 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     head-to-head match-ups. Without this rule, each candidate's preferences over all the others are
     added up."""
     first_preference_required: bool | UnsetType = UNSET
-    """Ranked ballots: a ballot that has marks but no usable first preference is invalid (informal).
+    """IRV and STV: a ballot that has marks but no usable first preference is invalid (informal).
     By default, a ballot without any usable rank counts as blank."""
     majorities: tuple[str, ...] | UnsetType = UNSET
     """Motion: the majorities that are needed to pass, such as `2/3 of votes` or `more than 1/2 of
@@ -151,15 +159,19 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     in the list must be reached. Cannot be combined with `threshold` or `quorum`."""
     casting_vote: Literal["after-majorities"] | UnsetType = UNSET
     """Motion with `tie: officers` and `majorities` or `quorums`: officers decide a tie only if no
-    quorum or majority has settled the motion. The officers' form sets this rule, and a program that
-    creates such a vote must set it too. Without it, the signed result of a tie can be wrong, and
-    pages show a correction. It has no effect on other votes."""
+    quorum or majority has settled the motion. It is set for you. In stored votes without it, the
+    signed result of a tie can be wrong, and pages show a correction. It has no effect on other
+    votes."""
     min_turnout: str | UnsetType = UNSET
     """All methods except motions: the turnout without which nobody is elected, such as `10% of all
     members` or `20 members`. A fraction needs a list of voters."""
     bloc: bool | UnsetType = UNSET
-    """STAR: must be true for several seats, so that older versions refuse the vote. Election files
-    and the officers' form set it for you."""
+    """STAR: must be true for several seats, so that older versions refuse the vote. It is set for
+    you."""
+    vacant_seats: bool | UnsetType = UNSET
+    """Several seats: an option with `none_of_the_above` can leave more than one seat vacant.
+    Without this rule, it counts as one candidate. Every new vote with such an option gets the rule,
+    so you never need to set it."""
 
 
 class Contest(msgspec.Struct, frozen=True):
@@ -251,7 +263,7 @@ class Holder(msgspec.Struct, frozen=True):
 class Definition(msgspec.Struct, frozen=True):
     """Everything that is fixed when an election is sealed.
 
-    The fields from `about` onwards require a roll with codes.
+    The fields from `about` to `paper_totals` require a roll with codes.
     """
 
     title: str
@@ -282,12 +294,15 @@ class Definition(msgspec.Struct, frozen=True):
     holders: tuple[Holder, ...] | UnsetType = UNSET
     """The communities that open the envelopes of a secret vote."""
     long_about: bool | UnsetType = UNSET
-    """Allows an `about` of more than 2,000 characters, which version 0.3.0 would refuse."""
+    """Allows an `about` of more than 2,000 characters."""
     small_box: Literal["set-aside"] | UnsetType = UNSET
     """Lets the officers of a secret vote set aside a box with too few paper ballots to count."""
     paper_totals: bool | UnsetType = UNSET
     """Lets officers enter paper ballots with several marks as each candidate's total. It is not in
     `Rules`, where released clients refuse unknown fields."""
+    edition: Literal[2] | UnsetType = UNSET
+    """The edition of the rules, which is set for you when a vote is created. Votes that earlier
+    versions created have none, and keep the rules of the first edition."""
 
     @property
     def has_codes(self) -> bool:
@@ -653,6 +668,24 @@ class DeclineAction(ElectionCommand, frozen=True, kw_only=True, tag="decline_act
     request: bytes
 
 
+OfStep: TypeAlias = Action | ConfirmAction | DeclineAction
+"""The commands that must reach all questions of a vote, or none."""
+
+
+class PermitCommand(ElectionCommand, frozen=True, kw_only=True, tag="permit_command"):
+    """Checks an officer's command, and lets a site send it later: see `permits`.
+
+    - step, permit: the id of that command, and its `permits.permit_hash`
+    - follows: another question decides whether the step is taken
+    - command: the command to check. The log does not get it
+    """
+
+    step: bytes
+    permit: bytes
+    follows: bool
+    command: OfStep | UnsetType = UNSET
+
+
 class CastEnvelope(ElectionCommand, frozen=True, kw_only=True, tag="cast_envelope"):
     """Casts a secret ballot. `command_id` is the `envelopes.ballot_id` of the envelope.
 
@@ -750,6 +783,7 @@ Command: TypeAlias = (
     | ReportDownload
     | ConfirmAction
     | DeclineAction
+    | PermitCommand
     | CastEnvelope
     | OfCommunity
 )
@@ -920,6 +954,14 @@ class ActionDeclined(ElectionEvent, frozen=True, tag="ad"):
     """The request with this command id has ended."""
 
     request: bytes
+
+
+class CommandPermitted(ElectionEvent, frozen=True, tag="cp"):
+    """An officer has let a site send one command in the officer's name: see `PermitCommand`."""
+
+    step: bytes
+    permit: bytes
+    follows: bool
 
 
 class OfficersChanged(ElectionEvent, frozen=True, tag="oc"):
@@ -1104,6 +1146,7 @@ Event: TypeAlias = (
     | SharesAdded
     | SharesRemoved
     | BoxSetAside
+    | CommandPermitted
 )
 
 EVENT_KINDS: Final[tuple[str, ...]] = tuple(dict.fromkeys(event.kind for event in get_args(Event)))

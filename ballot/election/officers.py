@@ -44,10 +44,13 @@ CLUSTER = "cluster"
 _LIKE_A_CODE = re.compile(f"[0-9a-f]{{{2 * m.CREDENTIAL_HASH_BYTES}}}")
 """The actor of a ballot."""
 
-NEEDS_OFFICERS = (m.ChangeOfficers, m.ReportDownload, m.SendMails, m.ConfirmAction, m.DeclineAction)
+NEEDS_OFFICERS = (
+    *(m.ChangeOfficers, m.ReportDownload, m.SendMails),
+    *(m.ConfirmAction, m.DeclineAction, m.PermitCommand),
+)
 NEEDS_NO_OFFICER: Final = (m.CastBallot, m.CastEnvelope, *get_args(m.OfCommunity))
 """Commands that prove by themselves who sends them, or need no proof."""
-ONE_IS_ENOUGH = (m.GiveSlips, m.ReportDownload, m.ConfirmAction, m.DeclineAction)
+ONE_IS_ENOUGH = (m.GiveSlips, m.ReportDownload, m.ConfirmAction, m.DeclineAction, m.PermitCommand)
 
 
 def officer_name(state: Election, token: str) -> str | None:

@@ -135,6 +135,11 @@ def secret_problem(on_paper: int, envelopes: int) -> str:
     )
 
 
+def has_too_few(envelopes: int, counted_on_paper: int = 0) -> bool:
+    """Returns whether a secret vote would have no result if it closed with these ballots."""
+    return envelopes < SECRET_BALLOTS_MIN and not counted_on_paper
+
+
 def needed(on_paper: int, envelopes: int) -> Kind | None:
     """Returns of which kind a secret vote needs more ballots, or None."""
     if 0 < on_paper < SECRET_BALLOTS_MIN:

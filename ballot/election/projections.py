@@ -80,8 +80,7 @@ class Figures(msgspec.Struct, frozen=True):
     missing_codes: int = 0
     """Codes of the ballot paper that are not on the roll yet. Voting cannot open until they are."""
     closed_at: int = 0
-    """When voting closed, in milliseconds since 1970; 0 if it has not, or if the node runs an
-    earlier version that does not report it."""
+    """When voting closed, in milliseconds since 1970; 0 if it has not."""
     candidates: m.CandidateChanges = m.UNCHANGED
     """Changes to the candidates since the election was sealed."""
     slips: int = 0
@@ -113,7 +112,7 @@ class Summary(Projection):
         self._now = replace(self._now, version=event.version, **changes)
 
     action_requested = action_declined = request_added = ballot_replaced = _change
-    links_downloaded = backup_made = _change
+    links_downloaded = backup_made = command_permitted = _change
     key_asked = key_made = key_confirmed = opening_reported = _change
 
     def election_created(self, event: m.ElectionCreated) -> None:

@@ -127,6 +127,8 @@ class Election(msgspec.Struct):
     """The hash of the token of each officer, by name."""
     requests: dict[bytes, m.Action] = {}
     """What officers have requested, by command id. The actor is who did it."""
+    permits: tuple[m.CommandPermitted, ...] = ()
+    """The last commands that a site may send in an officer's name: see `permits`."""
     mailings: tuple[bytes, ...] = ()
     """The command ids of the last mails to members, at most `MAILINGS_MAX`, the oldest first."""
     changed: int = 0

@@ -14,6 +14,7 @@ from msgspec import UNSET
 from ballot.election import majorities
 from ballot.election import messages as m
 from ballot.election.combinations import rule_against
+from ballot.election.edition import edition_problem
 from ballot.election.phrases import problem_of
 from ballot.election.quorum import quorum_number, ratio, share
 from ballot.election.scores import scores_to_choice
@@ -125,7 +126,7 @@ def new_rules(method: str, given: Mapping[str, Any], seats: int = 1) -> dict[str
 
 
 def has_statute_rules(contest: m.Contest) -> bool:
-    """Returns whether a contest uses Meek, Bloc STAR or `min_turnout`, which 0.7.0 cannot count."""
+    """Returns whether a contest uses Meek, Bloc STAR or `min_turnout`."""
     rules = contest.rules
     is_bloc = contest.method == "star" and contest.seats > 1
     return contest.method == MEEK or is_bloc or rules.min_turnout is not UNSET
@@ -181,6 +182,7 @@ def definition_problem(definition: m.Definition) -> str | None:
         or _codes_problem(definition)
         or _secrecy_problem(definition)
         or rule_against(definition)
+        or edition_problem(definition)
     )
 
 
@@ -241,7 +243,7 @@ def _candidates_problem(contest: m.Contest) -> str | None:
     seen = {m.UNKNOWN_CANDIDATE}
     for candidate in contest.candidates:
         if problem := name_problem("candidate id", candidate.id) or name_problem(
-            "name", candidate.name
+            f"name of the candidate {candidate.id!r}", candidate.name
         ):
             return problem
         if candidate.id in seen:

@@ -26,7 +26,7 @@ def waiting_after(requests: dict[bytes, m.Action], event: m.Event) -> dict[bytes
             return {id: each for id, each in requests.items() if id != event.request}
         case m.BallotCasted() | m.BallotReplaced() | m.EnvelopeCasted() | m.SlipsGiven():
             return requests
-        case m.LinksDownloaded() | m.BackupMade():
+        case m.LinksDownloaded() | m.BackupMade() | m.CommandPermitted():
             return requests
         case m.KeyAsked() | m.KeyMade() | m.KeyConfirmed() | m.EnvelopesOpened():  # sites send them
             return requests

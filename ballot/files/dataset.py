@@ -1,10 +1,9 @@
 """The common form in which all file readers return an election and its ballots."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+lazy import random  # slow to load, and not needed for a count
 
 import msgspec
 
@@ -39,6 +38,7 @@ class Dataset(msgspec.Struct, frozen=True):
     - read: how a table was read, in one line
     - notes: sentences for people about what the files leave open, or what is ignored
     - groups: the same ballots with their precincts, if they were read from a directory
+    - has_own_rules: whether the files state the counting rules, as a folder or an export does
     """
 
     path: Path
@@ -51,6 +51,7 @@ class Dataset(msgspec.Struct, frozen=True):
     notes: tuple[str, ...] = ()
     read: str = ""
     groups: tuple[BallotGroup, ...] = ()
+    has_own_rules: bool = False
 
     @property
     def turnout(self) -> int:
@@ -93,8 +94,6 @@ def ballots(dataset: Dataset, *, seed: int = 0) -> Iterator[Ballot]:
 
     Needs four bytes of memory per ballot. Raises FileError if there are too many.
     """
-    import random  # slow to load, and not needed for a count
-
     if dataset.inputs.totals:
         raise FileError(dataset.path, None, "has totals of paper ballots, which cannot be cast")
     if dataset.count > BALLOTS_MAX:

@@ -1,7 +1,5 @@
 """The expected result of an election, in result.json, and its comparison with a count."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 

@@ -4,14 +4,14 @@
 one, because a person chooses from its results. Neither treats two entries of a list as one.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from difflib import get_close_matches
 from functools import cached_property
 
+from ballot.election.validation import NAME_CHARS_MAX
 from ballot.files.sheets.cells import key
 
 JOINED_CHARS_MIN = 5
@@ -49,10 +49,12 @@ def _spellings(name: str) -> set[tuple[str, ...]]:
     return {tuple(_WORD.findall(each)) for each in texts} - {()}
 
 
-def _loose_keys(name: str) -> set[tuple[str, ...]]:
+def loose_keys(name: str) -> set[tuple[str, ...]]:
     """Returns the keys under which spellings of a name meet. An email address has none."""
     if "@" in name:
         return set()
+    if name.isascii() and name.replace(" ", "").isalpha():  # most names; this is ten times faster
+        return {tuple(sorted(name.lower().split()))}
     # The sort is stable, so numbers keep their order: "from 5 to 10" is not "from 10 to 5".
     return {
         tuple(sorted(words, key=lambda word: "" if word[-1].isdigit() else word))
@@ -73,7 +75,7 @@ class NameFinder[T]:
     def _loose(self) -> dict[tuple[str, ...], list[T]]:
         index = defaultdict[tuple[str, ...], list[T]](list)
         for name, value in self._names:
-            for words in _loose_keys(name):
+            for words in loose_keys(name):
                 index[words].append(value)
         return index
 
@@ -84,9 +86,16 @@ class NameFinder[T]:
         """
         found = self._exact.get(key(typed))
         if found is None:
-            keys = sorted(_loose_keys(typed))
+            keys = sorted(loose_keys(typed))
             found = [value for words in keys for value in self._loose.get(words, ())]
         return [*dict.fromkeys(found)]
+
+
+def hint(typed: str, names: Iterable[str]) -> str:
+    """Returns ", did you mean ...?" if one of the names is similar, or else an empty text."""
+    known = {key(name): name for name in names}
+    like = get_close_matches(key(typed[:NAME_CHARS_MAX]), known, n=1)
+    return f", did you mean {known[like[0]]!r}?" if like else ""
 
 
 def search[T](typed: str, entries: Iterable[T], texts: Callable[[T], Sequence[str]]) -> list[T]:
@@ -97,7 +106,7 @@ def search[T](typed: str, entries: Iterable[T], texts: Callable[[T], Sequence[st
     exact = key(typed)
     if not exact:
         return [*entries]
-    wanted = _loose_keys(typed)
+    wanted = loose_keys(typed)
 
     def contains(text: str) -> bool:
         if not text or exact in key(text):
@@ -108,7 +117,7 @@ def search[T](typed: str, entries: Iterable[T], texts: Callable[[T], Sequence[st
 
     def rank(entry: T) -> tuple[bool, bool]:
         name = texts(entry)[0]
-        return key(name) != exact, wanted.isdisjoint(_loose_keys(name))
+        return key(name) != exact, wanted.isdisjoint(loose_keys(name))
 
     return sorted((entry for entry in entries if any(map(contains, texts(entry)))), key=rank)
 

@@ -1,7 +1,5 @@
 """Compares the lots of a count with `--read withdrawn=NAME` with those of the count without it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

@@ -1,9 +1,6 @@
 """Applies `--read withdrawn=NAME` to files that list their candidates: all but tables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
 
@@ -11,12 +8,13 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import with_names, withdrawal_problem
 from ballot.election.counting.result import Result
+from ballot.election.counting.vacancies import with_copies
 from ballot.election.messages import Candidate
 from ballot.election.redraw import Redraw, find_redraw
 from ballot.election.short_names import short_names
 from ballot.election.validation import NAME_CHARS_MAX
 from ballot.files.dataset import Dataset, counted
-from ballot.files.name_finder import NameFinder
+from ballot.files.name_finder import NameFinder, hint
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key
 
@@ -48,9 +46,8 @@ def withdrawn_ids(
         found = found or printed_as(given, standing) or finder.find(given)
         shown = given[:NAME_CHARS_MAX]
         if not found:
-            like = get_close_matches(shown, [*names.values()], n=1)
-            hint = f", did you mean {like[0]!r}?" if like else "; spell the name as the file does"
-            raise FileError(file, None, f"there is no candidate named {shown!r}{hint}")
+            advice = hint(given, names.values()) or "; spell the name as the file does"
+            raise FileError(file, None, f"there is no candidate named {shown!r}{advice}")
         if len(found) > 1:
             options = " or ".join(repr(f"withdrawn={names[id]} ({id})") for id in found)
             raise FileError(file, None, f"several candidates are named {shown!r}; use {options}")
@@ -87,5 +84,5 @@ def without_candidates(data: Dataset, ids: Sequence[str]) -> Dataset:
 
 def redraw_between(original: Dataset, without: Dataset, recount: Result) -> Redraw | None:
     """Returns how new lots have changed `recount`, which is the result of `without`, or None."""
-    standing = {each.id for each in without.present.contest.candidates}
+    standing = {each.id for each in with_copies(without.present.contest, recount)}
     return find_redraw(partial(counted, original), partial(counted, without), recount, standing)

@@ -6,9 +6,8 @@ import json
 import re
 import time
 from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import closing, contextmanager
-from http.client import HTTPException, HTTPResponse
-from typing import Any, TypeVar
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlsplit
 
 import msgspec
@@ -19,10 +18,15 @@ from ballot.web.base.api_types import (
     ElectionResult,
     HistoryChange,
 )
-from otp.core.network.client_tls import http_connection, https_connection
+from otp.core.network.client_tls import client_context
+
+if TYPE_CHECKING:
+    from httpx import Response
 
 ANSWER_SECONDS_MAX = 45.0
 """Streams have a heartbeat every 15 s, and a count can take 20 s."""
+CONNECT_SECONDS_MAX = 15.0
+"""For each address of a site, and for TLS. A silent one delays the next one by this time."""
 ANSWER_BYTES_MAX = 100_000_000
 LINE_BYTES_MAX = 1_000_000
 PAUSE_SECONDS_MAX = 30.0
@@ -106,7 +110,7 @@ class SiteClient:
 
     def text(self, path: str) -> bytes:
         """Returns a file of the API. Raises Unavailable."""
-        return self._try(path, lambda answer: answer.read(ANSWER_BYTES_MAX))
+        return self._try(path, bytes)
 
     def is_over(self, done: Container[str]) -> bool:
         """Returns whether all changes are done, and no other can come. Raises Unavailable.
@@ -121,17 +125,16 @@ class SiteClient:
         return all(_is_over(self.details(key)) for key in keys)
 
     def _get(self, path: str, kind: type[T]) -> T:
-        decode = msgspec.json.Decoder(kind, strict=False).decode
-        return self._try(path, lambda answer: decode(answer.read(ANSWER_BYTES_MAX)))
+        return self._try(path, msgspec.json.Decoder(kind, strict=False).decode)
 
-    def _try(self, path: str, read: Callable[[HTTPResponse], T]) -> T:
+    def _try(self, path: str, decode: Callable[[bytes], T]) -> T:
         """Asks one site after the other. The one that has answered is the first one next time."""
         problem = ""
         for _ in self._bases:
             try:
                 with self._open(path) as answer:
-                    return read(answer)
-            except (OSError, HTTPException, msgspec.DecodeError, Unavailable) as error:
+                    return decode(_body(answer, ANSWER_BYTES_MAX))
+            except (OSError, msgspec.DecodeError, Unavailable) as error:
                 problem = f"{self._bases[0]}: {error or type(error).__name__}"
                 if isinstance(error, msgspec.ValidationError):  # such as an unknown rule
                     problem += "; if the site runs a later version of ballot, install that version"
@@ -139,17 +142,30 @@ class SiteClient:
         raise Unavailable(problem)
 
     @contextmanager
-    def _open(self, path: str, last_event: str = "") -> Iterator[HTTPResponse]:
-        """Sends a request to the first site. Raises Unavailable if it has no such answer."""
-        parts = urlsplit(self._bases[0])
-        kind = https_connection if parts.scheme == "https" else http_connection
-        headers = {"last-event-id": quote(last_event, safe=".-")} if last_event else {}
-        with closing(kind(parts.netloc, timeout=ANSWER_SECONDS_MAX)) as connection:
-            connection.request("GET", f"{parts.path}{path}", headers=headers)
-            answer = connection.getresponse()
-            if answer.status != 200:
-                raise Unavailable(_problem(answer))
-            yield answer
+    def _open(self, path: str, last_event: str = "") -> Iterator[Response]:
+        """Sends a request to the first site. Raises TimeoutError or Unavailable.
+
+        It follows no redirects, uses no proxy, and trusts the authorities of this machine.
+        """
+        import httpx  # slow to load
+
+        url = self._bases[0] + path
+        headers = {"accept-encoding": "identity"}
+        if last_event:
+            headers["last-event-id"] = quote(last_event, safe=".-")
+        verify = not url.startswith("http://") and client_context()
+        timeout = httpx.Timeout(ANSWER_SECONDS_MAX, connect=CONNECT_SECONDS_MAX)
+        try:
+            with httpx.stream(
+                "GET", url, headers=headers, verify=verify, timeout=timeout, trust_env=False
+            ) as answer:
+                if answer.status_code != 200:
+                    raise Unavailable(_problem(answer))
+                yield answer
+        except httpx.ReadTimeout as error:
+            raise TimeoutError(str(error)) from error
+        except (httpx.HTTPError, httpx.InvalidURL) as error:
+            raise Unavailable(str(error) or type(error).__name__) from error
 
     # ------------------------------------------------------------ the stream
 
@@ -174,7 +190,7 @@ class SiteClient:
                     f"no response for {ANSWER_SECONDS_MAX:g} s; if the site works in a browser, a "
                     "reverse proxy is buffering the events (nginx: `proxy_buffering off`)"
                 )
-            except (OSError, HTTPException, msgspec.DecodeError, Unavailable) as error:
+            except (OSError, msgspec.DecodeError, Unavailable) as error:
                 problem = str(error) or type(error).__name__
             self._say(f"{self._bases[0]}: {problem}")
             self._bases.append(self._bases.pop(0))
@@ -184,8 +200,8 @@ class SiteClient:
     def _events(self, last: str) -> Iterator[tuple[str, HistoryChange | None]]:
         with self._open(f"/api/elections/{self.key}/events", last) as answer:
             fields = dict[str, str]()
-            while line := answer.readline(LINE_BYTES_MAX):
-                if text := line.decode().rstrip("\r\n"):
+            for line in _lines(answer):
+                if text := line.decode().rstrip("\r"):
                     name, _, value = text.partition(": ")
                     fields[name] = value
                     continue
@@ -204,15 +220,29 @@ class SiteClient:
             self._report(f"{text}; trying again")
 
 
-def _problem(answer: HTTPResponse) -> str:
+def _body(answer: Response, bytes_max: int) -> bytes:
+    return next(answer.iter_raw(bytes_max), b"")
+
+
+def _lines(answer: Response) -> Iterator[bytes]:
+    """Yields whole lines. `iter_lines` has no limit, and also splits a JSON text at U+2028."""
+    rest = b""
+    for part in answer.iter_raw():
+        *lines, rest = (rest + part).split(b"\n")
+        yield from lines
+        if len(rest) > LINE_BYTES_MAX:
+            raise Unavailable(f"it sends a line of more than {LINE_BYTES_MAX:,} bytes")
+
+
+def _problem(answer: Response) -> str:
     """Returns in words why an answer is not the wanted one."""
-    if 300 <= answer.status < 400:
-        return f"it redirects to {answer.getheader('location', 'another page')[:200]}"
+    if answer.is_redirect:
+        return f"it redirects to {answer.headers.get('location', 'another page')[:200]}"
     try:
-        text: Any = json.loads(answer.read(LINE_BYTES_MAX))["error"]
+        text: Any = json.loads(_body(answer, LINE_BYTES_MAX))["error"]
     except ValueError, TypeError, KeyError:
         text = "this is not a Ballot site"
-    return f"{text} ({answer.status})"
+    return f"{text} ({answer.status_code})"
 
 
 def _is_over(details: ElectionDetails) -> bool:

@@ -47,6 +47,9 @@ _TAG = re.compile(
 )
 """A language with its script, region and variants, as in RFC 5646, or the name of a locale."""
 
+_ENCLOSED = re.compile(r"“[^“”]*”|\([^()]*\)")
+"""A comma between quotation marks or brackets cannot be mistaken for one of a list."""
+
 
 class Language:
     """The base class of all languages, which implements English.
@@ -93,7 +96,13 @@ class Language:
         return f"{tenths // 10}%" if tenths in (0, 1000) else f"{tenths // 10}.{tenths % 10}%"
 
     def listing(self, items: Iterable[str]) -> str:
-        """Returns "a, b and c"."""
+        """Returns "a, b and c", or "Müller, François; Ann Lee" if an item has a comma."""
+        listed = [*items]
+        if any(", " in _ENCLOSED.sub("", each) for each in listed if ", " in each):
+            return ("؛ " if self.direction == "rtl" else "; ").join(listed)
+        return self._with_commas(listed)
+
+    def _with_commas(self, items: list[str]) -> str:
         *first, last = items
         return f"{', '.join(first)} and {last}" if first else last
 
@@ -162,11 +171,11 @@ class Translated(Language):
         text = super().percent(tenths).removesuffix("%").translate(self._signs)
         return self._percent.replace("0", text)
 
-    def listing(self, items: Iterable[str]) -> str:
+    def _with_commas(self, items: list[str]) -> str:
         """Returns "a, b i c"."""
         from babel.lists import format_list
 
-        return format_list([*items], locale=self._locale)
+        return format_list(items, locale=self._locale)
 
     def day(self, at: int, zone: str) -> str:
         """Returns "niedziela, 31 stycznia 2027"."""

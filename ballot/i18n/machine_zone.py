@@ -10,9 +10,11 @@ from ballot.i18n.local_time import BadTime, zone_of
 
 def machine_zone() -> str:
     """Returns the IANA name of this machine's time zone, or UTC if it has none."""
-    names = [os.environ.get("TZ", "").removeprefix(":")]
-    names.append(os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2])
-    for name in filter(None, names):
-        with suppress(BadTime):
-            return zone_of(name).key
+    with suppress(BadTime):  # tzlocal ignores some names in TZ, such as GMT and EST5EDT
+        return zone_of(os.environ.get("TZ", "").removeprefix(":")).key
+
+    from tzlocal import get_localzone_name  # slow to load
+
+    with suppress(BadTime, KeyError):  # a KeyError if the system's files contradict each other
+        return zone_of(get_localzone_name() or "UTC").key
     return "UTC"

@@ -1,7 +1,9 @@
 """Sends an officer's commands to all questions of a sealed vote.
 
-If a command reaches only some of them, the page shows that, and a repetition completes it. So each
-form has the id of its command, and a repetition never does anything twice.
+An out-of-date page changes none of them, and `steps` makes sure that a command reaches all. Votes
+of the first edition take no permits, so a kill can leave a command with only some of their
+questions. The page then shows that, and a repetition completes it. Each form has the id of its
+command, so a repetition never does anything twice.
 
 The sender chooses this id, so it says nothing about the content: questions can have different
 requests with the same one. `VoteState.requests` keeps these apart.
@@ -11,7 +13,17 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager
 from functools import lru_cache
 from typing import Any, cast, get_args
 
@@ -24,18 +36,16 @@ from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hashes
 from ballot.election.officers import is_for_two
 from ballot.election.paper_ballots import ON_PAPER, are_missing
-from ballot.election.state import Status
+from ballot.election.state import FINISHED, Status
 from ballot.election.vote import Vote
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing, whole_number
 from ballot.office.database import Member, OfficeError, StoredVote
+from ballot.office.steps import SECONDS_MAX, Answers, Steps, refusals, send_all
 from ballot.report.action_words import in_words
 from ballot.report.names import question_titles
 from ballot.requests import CODES_MAX, OfficeStatus
-from ballot.timeouts import scaled
 
-SECONDS_MAX = scaled(8.0)
-"""How long an officer waits for the writers."""
 NO_ANSWER = later(
     "The voting system is not responding, so this may or may not have been done. It is safe to try "
     "again."
@@ -43,6 +53,7 @@ NO_ANSWER = later(
 LOOK_AGAIN = later("Something has changed since you opened this page. Check it and try again.")
 NO_OFFICER = later("You are not an officer of this vote. One of its officers can add you.")
 NOT_CLOSED: tuple[Status, ...] = ("sealed", "open")
+NO_ONLINE_BALLOT = (None, b"", ON_PAPER)
 ORDER: tuple[Status, ...] = get_args(Status)
 """The statuses in the order in which a question passes through them."""
 
@@ -95,9 +106,14 @@ class Request(msgspec.Struct, frozen=True):
         text = in_words(self.gist, zone, sealed)
         if self.actions.keys() >= sealed.keys():
             return text
-        titles = question_titles(sealed)
-        where = listing(say("“{text}”", text=titles[key]) for key in self.actions)
+        where = quoted_titles(sealed, self.actions)
         return say("{request}, only for {questions}", request=text, questions=where)
+
+
+def quoted_titles(sealed: Mapping[str, m.Definition], keys: Iterable[str]) -> str:
+    """Returns the titles of some questions, for a sentence."""
+    titles = question_titles(sealed)
+    return listing(say("“{text}”", text=titles[key]) for key in keys)
 
 
 def gist(action: m.Action) -> m.Action:
@@ -245,11 +261,11 @@ class VoteState(msgspec.Struct, frozen=True):
     def from_browsers(self, key: str) -> int:
         """Returns how many ballots from browsers a question has."""
         found = (ballots.get(key) for ballots in self.ballots.values())
-        return sum(ballot not in (None, b"", ON_PAPER) for ballot in found)
+        return sum(ballot not in NO_ONLINE_BALLOT for ballot in found)
 
     def has_ballot(self, code: str) -> bool:
         """Returns whether there is a ballot from a browser for some question."""
-        return any(each not in (None, b"", ON_PAPER) for each in self.ballots[code].values())
+        return any(each not in NO_ONLINE_BALLOT for each in self.ballots[code].values())
 
     def on_paper(self, code: str) -> set[bool]:
         """Returns whether every question that has not closed lists a code as a paper voter.
@@ -278,7 +294,8 @@ class OfficerActions:
     """Sends the commands of one officer. `elections` has the officer's token.
 
     `can_read` returns whether all nodes and sites know a kind of event. Without it, requests are of
-    the earlier kind, which ends as soon as anything is carried out.
+    the earlier kind, which ends as soon as anything is carried out. Whoever sends commands
+    passes the `steps` of the site.
     """
 
     def __init__(
@@ -286,8 +303,10 @@ class OfficerActions:
         elections: Elections,
         vote: StoredVote,
         can_read: Callable[[str], Awaitable[bool]] | None = None,
+        steps: Steps | None = None,
     ) -> None:
         self._elections, self._vote, self._can_read = elections, vote, can_read
+        self._steps = steps
 
     async def read_state(self, members: Sequence[Member] = ()) -> VoteState:
         """Asks all writers, also for the ballots of these members. Raises OfficeError.
@@ -336,52 +355,101 @@ class OfficerActions:
         `waiting`, only questions where exactly one of these requests still waits get the command.
         `only` has the keys of the questions that get it.
         """
-        view = await self.read_state()
-        versions = [whole_number(each) for each in seen.split()]
-        if len(versions) != len(view.questions) or None in versions:
-            raise OfficeError(say(LOOK_AGAIN))
-        given = dict(zip(view.questions, versions, strict=True))
-        allowed = STATUS_FOR.get(kind, ORDER)
-        keys = [
-            key
-            for key, status in view.questions.items()
-            if status.status in allowed
-            and (only is None or key in only)
-            and (waiting is None or any(r.actions.get(key) in status.requests for r in waiting))
-        ]
-        if not keys:
-            raise OfficeError(say(LOOK_AGAIN))
+
+        def gets_it(key: str, status: OfficeStatus) -> bool:
+            return (
+                status.status in STATUS_FOR.get(kind, ORDER)
+                and (only is None or key in only)
+                and (waiting is None or any(r.actions.get(key) in status.requests for r in waiting))
+            )
+
+        try:
+            async with self._turn(kind):
+                view = await self.read_state()
+                keys = [key for key, status in view.questions.items() if gets_it(key, status)]
+                own = {key: {**fields, **of_question(key)} for key in keys}
+                commands = await self._commands(view, kind, id, _versions(view, kind, seen), own)
+                answers = await self._send(view, commands)
+        except CommandTimeout, TimeoutError:
+            raise OfficeError(say(NO_ANSWER)) from None
+
+        if refused := refusals(answers):
+            key = next(iter(refused))
+            text = _text(refused[key], key)
+            if len(refused) < len(answers):
+                title = self._vote.sealed[key].title
+                done = say("This was done for other questions, but not for “{title}”.", title=title)
+                text = f"{done} {text}"
+            raise OfficeError(text)
+
+    @asynccontextmanager
+    async def _turn(self, kind: type[m.Command]) -> AsyncIterator[None]:
+        """Waits until the vote's previous step is finished. Raises TimeoutError and CommandTimeout.
+
+        Paper ballots are handed out at several desks at once, and make no page out of date.
+        """
+        if self._steps is None or kind is m.GiveSlips:
+            yield
+            return
+        turn = self._steps.turns[self._vote.key]
+        async with asyncio.timeout(SECONDS_MAX):
+            await turn.acquire()
+        try:
+            await self._steps.finish(self._vote.key)
+            yield
+        finally:
+            turn.release()
+
+    async def _commands(
+        self,
+        view: VoteState,
+        kind: type[m.Command],
+        id: str,
+        versions: Mapping[str, int],
+        fields: Mapping[str, Mapping[str, Any]],
+    ) -> list[m.Command]:
+        """Returns the command for each question that has `fields`. Raises OfficeError."""
         try:
             command_id = bytes.fromhex(id)
         except ValueError:
             raise OfficeError(say(LOOK_AGAIN)) from None
-
-        def command(key: str) -> m.Command:
-            more: dict[str, Any] = {"seen": given[key], **fields, **of_question(key)}
-            # The writer takes the actor from the token.
-            return kind(command_id=command_id, key=key, actor="officer", **more)
-
-        if isinstance(first := command(keys[0]), m.Action):
+        if not fields:
+            raise OfficeError(say(LOOK_AGAIN))
+        # The writer takes the actor from the token.
+        commands = [
+            kind(command_id=command_id, key=key, actor="officer", **{"seen": versions[key], **own})
+            for key, own in fields.items()
+        ]
+        if isinstance(first := commands[0], m.Action):
             sent = msgspec.structs.replace(gist(first), actor="")
             same_id = (each.gist for each in view.requests if each.gist.command_id == command_id)
             if any(msgspec.structs.replace(each, actor="") != sent for each in same_id):
                 raise OfficeError(say(LOOK_AGAIN))
         if view.needs_two and is_for_two(first):
-            fields["lasting"] = await self._is_lasting(view, id)
+            lasting = await self._is_lasting(view, id)
+            return [msgspec.structs.replace(each, lasting=lasting) for each in commands]
+        return commands
 
-        async def send(key: str) -> m.Recorded | m.Refused:
-            return await self._elections.command(command(key), timeout=SECONDS_MAX)
+    async def _send(self, view: VoteState, commands: Sequence[m.Command]) -> Answers:
+        """Returns the answers. If nothing has changed, all are refusals. Raises CommandTimeout."""
+        # A question has changed since the page if that is out of date, or if the same form has
+        # reached it before. Only its writer can tell which, and neither answer changes anything.
+        stale = [
+            each
+            for each in commands
+            if (each.seen or 0) < view.questions[each.key].changed
+            and not isinstance(each, m.GiveSlips)
+        ]
+        answers = await send_all(self._elections, stale)
+        if refused := refusals(answers):
+            return {**refused}
 
-        answers = await _ask_all(keys, send)
-        problems = [(key, each) for key, each in answers.items() if isinstance(each, m.Refused)]
-        if problems:
-            key, refused = problems[0]
-            text = _text(refused, key)
-            if len(problems) < len(keys):
-                title = self._vote.sealed[key].title
-                done = say("This was done for other questions, but not for “{title}”.", title=title)
-                text = f"{done} {text}"
-            raise OfficeError(text)
+        rest = [each for each in commands if each.key not in answers]
+        of_step = [each for each in rest if isinstance(each, m.OfStep)]
+        takes_permits = all(each.edition for each in self._vote.sealed.values())
+        if self._steps is not None and takes_permits and len(of_step) > 1:
+            return answers | await self._steps.take(self._vote.key, self._elections, of_step)
+        return answers | await send_all(self._elections, rest)
 
     async def _is_lasting(self, view: VoteState, id: str) -> bool | UnsetType:
         """Returns the field `lasting` of a request. A repeated request keeps its first value."""
@@ -406,6 +474,22 @@ class OfficerActions:
         asked = requests[0].gist.command_id
         id = hashlib.sha256(f"decline {asked.hex()}".encode()).digest()[: m.COMMAND_ID_BYTES].hex()
         await self.act(m.DeclineAction, id, seen, waiting=requests, request=asked)
+
+
+def _versions(view: VoteState, kind: type[m.Command], seen: str) -> dict[str, int]:
+    """Returns the last change of each question that a page has shown. Raises OfficeError."""
+    numbers = [whole_number(each) for each in seen.split()]
+    if len(numbers) != len(view.questions) or None in numbers:
+        raise OfficeError(say(LOOK_AGAIN))
+    versions = dict(zip(view.questions, cast(list[int], numbers), strict=True))
+
+    # A finished question gets no command, so its writer cannot say that the page is out of date.
+    leads_to = ACTION_RULES[kind].leads_to if kind in ACTION_RULES else None
+    for key, each in view.questions.items():
+        has_other_end = leads_to in FINISHED and each.status in FINISHED and each.status != leads_to
+        if has_other_end and versions[key] < each.changed:
+            raise OfficeError(say(LOOK_AGAIN))
+    return versions
 
 
 async def _ask_all[T](
@@ -466,7 +550,7 @@ def settled(members: Sequence[Member], view: VoteState) -> list[Member]:
                     share=(owner and owner.share) or member.share,
                     language=owner.language_after(member.language) if owner else member.language,
                     owners={},
-                    wrong=False,
+                    wrong=member.wrong and not member.offers[new],
                     proxy=member.proxy if not code or (owner and owner.keeps_proxy) else None,
                     voted_at=0,
                     ballots={},

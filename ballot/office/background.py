@@ -22,7 +22,14 @@ from ballot.election.state import FINISHED
 from ballot.i18n.language import ENGLISH, Language
 from ballot.office.actions import NOT_CLOSED, Missing, OfficerActions, VoteState
 from ballot.office.clock import now_ms
-from ballot.office.database import MailKind, Member, OfficeError, OfficeStore, StoredVote
+from ballot.office.database import (
+    FileLocked,
+    MailKind,
+    Member,
+    OfficeError,
+    OfficeStore,
+    StoredVote,
+)
 from ballot.office.draft.reminders import hours_of, is_due
 from ballot.office.loops import Loops, LoopStep
 from ballot.office.mail.mail_texts import DECLARED_INVALID, new_mails, receipt_corrections
@@ -30,6 +37,7 @@ from ballot.office.mail.mailings import write_recorded
 from ballot.office.mail.smtp import MailSender
 from ballot.office.mail.to_officers import write_request_mails
 from ballot.office.member_changes import settle, with_paper_ballot
+from ballot.office.steps import Steps
 from otp.core.system.file_systems import MissingFeature, lock_file
 
 WATCH_SECONDS = 5.0
@@ -61,10 +69,11 @@ class VoteWatcher:
 
         `elections` has the token of the cluster.
         """
+        locked: list[str] = []
 
         async def poll(key: str) -> str:
             async with self._turns[key]:
-                return await self._poll(elections, key, now)
+                return await self._poll(elections, key, now, locked)
 
         keys = [v.key for v in self._store.votes() if v.sealed and (not v.ended_at or v.mailings)]
         problems = await asyncio.gather(*map(poll, keys))
@@ -86,20 +95,25 @@ class VoteWatcher:
             return
         async with self._turns[key]:
             began = time.monotonic()
-            if is_current() or await self._poll(elections, key, now_ms()):
+            if is_current() or await self._poll(elections, key, now_ms(), []):
                 return
             self._polled_at[key] = began
             if versions is not None:
                 self._versions[key] = versions
 
-    async def _poll(self, elections: Elections, key: str, now: int) -> str:
-        """Polls one vote. Returns the error, or an empty text."""
+    async def _poll(self, elections: Elections, key: str, now: int, locked: list[str]) -> str:
+        """Polls one vote. Returns the error, or an empty text.
+
+        A wait for a locked file blocks the whole site, so polls that share `locked` wait only once.
+        """
         store, name = self._store, f"Vote {key}"
         try:
             if (vote := store.vote(key)) is None:
                 return ""
             members = () if vote.ended_at else store.members(key)
             view = await OfficerActions(elections, vote).read_state(members)
+            if locked:
+                return locked[0]
             with store.change():
                 if vote.ended_at:  # only a mail is left that an officer has asked for
                     write_recorded(store, key, view, now)
@@ -111,6 +125,8 @@ class VoteWatcher:
         except Missing as error:  # without invitations, it is being sealed at this moment
             return str(error) if store.has_mail(key, "invitation") else ""
         except OfficeError as error:
+            if isinstance(error, FileLocked):
+                locked.append(str(error))
             return str(error)
         except Exception as error:  # whatever is wrong with it, the site looks at the others
             problem = f"{type(error).__name__}: {error}"
@@ -125,11 +141,13 @@ async def run_office(
     watcher: VoteWatcher,
     connect: Callable[[], Elections | None],
     sender: MailSender | None,
+    interrupted: Steps | None = None,
 ) -> None:
     """Sends emails, polls the turnout and archives old votes, until it is cancelled.
 
     `connect` returns a new client with the token of the cluster, or None while no node runs on this
-    machine. Without a `sender`, mails wait in the store.
+    machine. Without a `sender`, mails wait in the store. Each poll first finishes the officers'
+    steps that were `interrupted`.
     """
     problems, forgotten_at = dict[str, str](), -inf
     lock_path = store.file.with_suffix(".lock")
@@ -139,6 +157,8 @@ async def run_office(
         nonlocal problems
         if (client := connect()) is not None:
             async with client as elections:
+                if interrupted is not None:
+                    await interrupted.finish_all()
                 found = await watcher.poll_all(elections, now)
             for key, text in found.items() - problems.items():
                 _report(f"{key}: cannot see who has voted: {text}")
@@ -228,7 +248,7 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
             continue
 
         ballots = with_paper_ballot(member, view.ballots[member.code])
-        new = _noticed(member, view, ballots, now, is_last=has_ended)
+        new = _noticed(member, view, ballots, now, is_last=not open_until)
         if new != member:
             changed.append(new)
             if new.voted_at and not member.voted_at:
@@ -277,7 +297,7 @@ def _noticed(
     """Returns the member with updated ballots, if the change calls for an email.
 
     Somebody who votes again and again gets one mail in a while: until then, `ballots` stays, unless
-    this is the last look.
+    voting is over.
     """
     seen = {question: ballot.hex() for question, ballot in ballots.items() if ballot}
     if _has_voted(view, ballots) != bool(member.voted_at):

@@ -6,9 +6,12 @@ cluster knows what has become of it: see `actions.settled`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -18,16 +21,37 @@ from ballot.client import new_id
 from ballot.election import messages as m
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.i18n.language import later, say
-from ballot.office.actions import OfficerActions, VoteState, mark, settled
+from ballot.office.actions import LOOK_AGAIN, OfficerActions, VoteState, mark, settled
 from ballot.office.clock import now_ms
+from ballot.office.consequences import TOO_FEW_MEMBERS, leaves_too_few
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import length_problem
-from ballot.office.mail.mail_texts import LINK_REPLACED, REMOVED, new_mails, receipt_corrections
+from ballot.office.mail.mail_texts import (
+    LINK_REPLACED,
+    REMOVED,
+    new_mails,
+    opening_time,
+    receipt_corrections,
+)
 from ballot.office.mail.mailings import write_recorded
+from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.member_list import mail_address
 from ballot.office.members.proxies import refreshed, represented_by
 from ballot.office.members.share_column import in_words
 from ballot.office.sealing import random_code
+from ballot.report.names import visible
+
+HAS_NEW_LINK = later("{name} has a new link. The old one no longer works.")
+_TURNS = WeakValueDictionary[str, asyncio.Lock]()
+
+
+def turn_of(key: str) -> asyncio.Lock:
+    """Returns the lock that a change of a vote's members holds while it asks the writers.
+
+    A change reads members, waits, and saves them with their new codes. Without the lock, the second
+    request of a double click would overwrite the code that the first one has just made valid.
+    """
+    return _TURNS.setdefault(key, asyncio.Lock())
 
 
 def settle(
@@ -39,6 +63,8 @@ def settle(
 
     `members` are those of the view. Returns them as they are now.
     """
+    if view.has_opened and opening_time(vote, now_ms()):
+        store.update(vote.key, opened_early=True)
     write_recorded(store, vote.key, view, now_ms())
     if any(_is_new_on_paper(view, member) for member in members):
         with store.change():  # the members can be others than before the answer of the cluster
@@ -90,8 +116,11 @@ def with_paper_ballot(
 class Click(msgspec.Struct, frozen=True):
     """An officer's request from the Members page.
 
-    `id` is that of the command, and `seen` what the page knew of the vote. `marks` has the chosen
-    members, with what the page showed of each. `returned`: they have no ballot on paper any more.
+    - id, seen: the id of the command, and what the page knew of the vote
+    - marks: the chosen members, with the ballots that the page showed of each
+    - returned: they have no ballot on paper any more
+    - old_links: how many old links each of them had when the page was shown
+    - shown: `Unconfirmed.shown` of what the officer has read. None: there is no page to ask on
     """
 
     id: str
@@ -99,6 +128,27 @@ class Click(msgspec.Struct, frozen=True):
     reason: str = ""
     marks: Mapping[int, str] = {}
     returned: bool = False
+    old_links: Mapping[int, int] = {}
+    shown: str | None = None
+
+    def has_lost_link(self, member: Member) -> bool:
+        """Returns whether a member's link was replaced or removed after the page was shown."""
+        return len(member.old_codes) > self.old_links.get(member.number, len(member.old_codes))
+
+    def check_shown(self, consequences: Sequence[str]) -> None:
+        """Raises Unconfirmed unless the officer has read exactly these sentences."""
+        question = Unconfirmed(consequences)
+        if consequences and self.shown not in (None, question.shown):
+            raise question
+
+
+class Unconfirmed(Exception):
+    """Nothing has changed, because the officer must first read these `consequences`."""
+
+    def __init__(self, consequences: Sequence[str]) -> None:
+        super().__init__()
+        self.consequences = consequences
+        self.shown = hashlib.sha256(msgspec.json.encode(consequences)).hexdigest()
 
 
 SAME_OWNER: Final = NewOwner()
@@ -138,6 +188,9 @@ class MemberChanges:
             raise OfficeError(say("Select at least one member."))
         for member in found:
             name = member.name
+            if click.has_lost_link(member):
+                text = HAS_NEW_LINK if member.code else _why_no_link(view, member)
+                raise OfficeError(say(text, name=name))
             if mark(view, member) != click.marks[member.number]:
                 text = later("{name} has voted since you opened this page. Check it and try again.")
                 raise OfficeError(say(text, name=name))
@@ -145,6 +198,12 @@ class MemberChanges:
                 raise OfficeError(say(_why_no_link(view, member), name=name))
             _check_no_request(view, member)
         return view, found
+
+    async def _is_repeated(self, click: Click, is_done: Callable[[Member], bool]) -> bool:
+        """Returns whether this change has been carried out since its page was shown."""
+        _, members = await self.read_state()
+        found = [member for member in members if member.number in click.marks]
+        return bool(found) and all(click.has_lost_link(each) and is_done(each) for each in found)
 
     async def give_paper_ballots(self, click: Click) -> list[Member]:
         """Marks members as paper voters. Returns those who may now be given a paper ballot.
@@ -210,9 +269,18 @@ class MemberChanges:
         An address changes only together with the code: else an officer could get a member's link.
         So do a name and a share, such as after a flat was sold: see `owner`. Who has read the mails
         of these members also had the links with which they vote for others, so these get new codes.
+
+        Raises OfficeError, and Unconfirmed.
         """
+
+        def is_done(member: Member) -> bool:
+            wanted = address or member.email, owner.name or member.name, owner.share or member.share
+            return bool(member.code) and wanted == (member.email, member.name, member.share)
+
         if problem := length_problem(owner.name):
             raise OfficeError(problem)
+        if click.old_links and await self._is_repeated(click, is_done):
+            return
         view, found = await self._chosen(click)
         if owner != SAME_OWNER and len(found) > 1:
             raise OfficeError(say("To change a name or share, select exactly one member."))
@@ -232,6 +300,12 @@ class MemberChanges:
             shares.append(new_owner.share or each.share)
         has_new_share = any(new_owner.share for _, new_owner in own.values())
         given = tuple(shares) if has_new_share else UNSET
+        _check_returned(click, view, changed)
+        losses = [
+            _losses(view, each, code, each.number in own)
+            for each, code in zip(changed, codes, strict=True)
+        ]
+        click.check_shown([text for text in losses if text])
         await self._remove(click, view, changed, self._vote.hashes(codes), given)
 
     def _represented(self, view: VoteState, chosen: Sequence[Member]) -> list[Member]:
@@ -244,6 +318,8 @@ class MemberChanges:
 
     async def remove(self, click: Click) -> None:
         """Removes members together with their ballots."""
+        if click.old_links and await self._is_repeated(click, lambda member: not member.code):
+            return
         view, found = await self._chosen(click)
         if others := self._represented(view, found):
             text = later(
@@ -251,6 +327,10 @@ class MemberChanges:
                 "by issuing a new link to {name}."
             )
             raise OfficeError(say(text, name=others[0].name))
+        members = self._store.members(self._vote.key)
+        if leaves_too_few(self._vote, view, members, [each.code for each in found]):
+            raise OfficeError(say(TOO_FEW_MEMBERS))
+        _check_returned(click, view, found)
         await self._remove(click, view, found)
 
     async def _remove(
@@ -261,16 +341,6 @@ class MemberChanges:
         new: tuple[bytes, ...] = (),
         shares: tuple[int, ...] | UnsetType = UNSET,
     ) -> None:
-        if not click.returned:
-            for member in found:
-                if True in view.on_paper(member.code):
-                    text = later(
-                        "{name} is voting on paper. Take back the paper ballot first, then select "
-                        "the checkbox to confirm that you have it. A paper ballot cannot be "
-                        "removed once it is in the ballot box."
-                    )
-                    raise OfficeError(say(text, name=member.name))
-
         # Before the command: else nobody would know the new codes.
         self._store.save_members(
             self._vote.key, [replace(each, request=click.id) for each in found]
@@ -288,10 +358,20 @@ class MemberChanges:
         await self.read_state()
 
     async def add(self, click: Click, new: Sequence[Member]) -> set[int]:
-        """Adds members who were not on the sealed list. Returns their places in the list."""
+        """Adds members who were not on the sealed list. Returns their places in the list.
+
+        Raises OfficeError, and Unconfirmed if somebody may then be listed twice.
+        """
         view, _ = await self.read_state()
         with self._store.change():
             added = self._additions(view, new)
+            numbers, requests = {each.number for each in added}, view.request_ids
+            others = [
+                each
+                for each in self._store.members(self._vote.key)
+                if each.number not in numbers and (each.code or each.request in requests)
+            ]
+            click.check_shown(listed_twice([*others, *added], numbers))
             added = [replace(member, request=click.id) for member in added]
             self._store.save_members(self._vote.key, added)
         codes = self._vote.hashes([code for member in added for code in member.offers])
@@ -305,7 +385,7 @@ class MemberChanges:
             shares=shares if self._vote.paper.shares else UNSET,
         )
         await self.read_state()
-        return {member.number for member in added}
+        return numbers
 
     def _additions(self, view: VoteState, new: Sequence[Member]) -> list[Member]:
         members = self._store.members(self._vote.key)
@@ -352,6 +432,18 @@ class MemberChanges:
             for member in added
         ]
 
+    def mark_addresses(self, click: Click, *, wrong: bool) -> None:
+        """Stops or resumes the emails to the addresses of members. Raises OfficeError."""
+        store, key = self._store, self._vote.key
+        with store.change():
+            found = [each for each in store.members(key) if each.number in click.marks]
+            if not found:
+                raise OfficeError(say("Select at least one member."))
+            if any(map(click.has_lost_link, found)):  # a new link can come with another address
+                raise OfficeError(say(LOOK_AGAIN))
+            store.save_members(key, [replace(each, wrong=wrong) for each in found if each.email])
+            store.save_members(key, refreshed(store.members(key)))
+
     async def judge(self, click: Click, kind: type[m.InvalidateBallot | m.ValidateBallot]) -> None:
         """Declares the ballots of one member valid or invalid, after the close."""
         view, found = await self._chosen(click)
@@ -366,6 +458,35 @@ class MemberChanges:
         await self._actions.act(
             kind, click.id, click.seen, credential=code.hex(), reason=click.reason
         )
+
+
+def _check_returned(click: Click, view: VoteState, members: Sequence[Member]) -> None:
+    """Raises OfficeError if one of these members still has a paper ballot."""
+    for member in () if click.returned else members:
+        if True in view.on_paper(member.code):
+            text = later(
+                "{name} is voting on paper. Take back the paper ballot first, then select the "
+                "checkbox to confirm that you have it. A paper ballot cannot be removed once it is "
+                "in the ballot box."
+            )
+            raise OfficeError(say(text, name=member.name))
+
+
+def _losses(view: VoteState, member: Member, code: str, is_chosen: bool) -> str:
+    """Says what a new `code` does besides replacing the link of a chosen member, or nothing."""
+    owner, facts = member.owners[code], []
+    proxy = visible(member.proxy.name) if member.proxy else ""
+    if not is_chosen:
+        facts.append(
+            say("This member also gets a new link, because {name} has the old one.", name=proxy)
+        )
+    if view.has_ballot(member.code):
+        facts.append(say("This member has already voted, and that ballot will not count."))
+    if proxy and not owner.keeps_proxy:
+        facts.append(say("{name} will no longer vote for this member.", name=proxy))
+    if owner.name and member.has_link_address and not member.offers[code]:  # the seller's address
+        facts.append(say("The link will be sent to {address}.", address=member.email))
+    return " ".join([f"{visible(member.name or member.email)}.", *facts]) if facts else ""
 
 
 def _why_no_link(view: VoteState, member: Member) -> str:

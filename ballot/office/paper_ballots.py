@@ -8,10 +8,8 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Final, TypeAlias
+from typing import Final, TypeAlias
 from urllib.parse import parse_qsl, urlencode
-
-import msgspec
 
 from ballot.election.messages import Choice, Contest, Definition, Totals
 from ballot.election.paper_ballots import box_number
@@ -23,7 +21,6 @@ from ballot.office.database import OfficeError
 from ballot.report.names import candidate_names, with_usual_answers
 
 Ballots: TypeAlias = tuple[tuple[int, Choice], ...]
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1)]
 
 NUMBER_CHARS_MAX = 7
 BOXES_KEPT_MAX = 1_000
@@ -187,18 +184,3 @@ def nameless_file(content: bytes) -> Iterator[Path]:
         file.write(content)
         file.flush()
         yield Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")  # another process reads workbooks
-
-
-def to_field(ballots: Ballots) -> str:
-    """Returns ballots for a hidden field, so that officers enter exactly what they have checked."""
-    return msgspec.json.encode(ballots).decode()
-
-
-def from_field(text: str) -> Ballots:
-    """Returns the ballots of `to_field`, which still need `check_box`. Raises OfficeError."""
-    try:
-        return msgspec.json.decode(text, type=tuple[tuple[_Count, Choice], ...])
-    except msgspec.DecodeError:
-        raise OfficeError(
-            say("Something has changed since you opened this page. Check it and try again.")
-        ) from None

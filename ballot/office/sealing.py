@@ -18,13 +18,15 @@ from msgspec.structs import replace
 from ballot.client import CommandTimeout, Elections
 from ballot.election import messages as m
 from ballot.election.codes import CODE_BYTES, new_code
+from ballot.election.edition import needs_edition, with_edition
 from ballot.election.paper_totals import with_totals_rule
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_problem
 from ballot.i18n.language import later, say, translated
-from ballot.office.actions import NO_ANSWER, SECONDS_MAX
+from ballot.office.actions import NO_ANSWER
 from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import BadDraft, definitions, limit_of
 from ballot.office.members.proxies import check_limit
+from ballot.office.steps import SECONDS_MAX
 from ballot.requests import OfficeStatus
 
 GUESTS_CANNOT_SEAL = later(
@@ -60,12 +62,14 @@ def freeze(
     *,
     small_box: bool = False,
     paper_totals: bool = False,
+    edition: bool = True,
 ) -> StoredVote:
     """Gives each member a code, and fixes the definitions. Raises OfficeError.
 
     `revision` is that of the page on which the officer has read what is sealed. `holders` open the
     envelopes of a secret vote. With `small_box`, such a vote gets the rule of that name.
-    With `paper_totals`, questions with several marks get the rule of that name.
+    With `paper_totals`, questions with several marks get the rule of that name. Without `edition`,
+    the vote keeps the first edition, unless a question needs the current one.
     """
     with store.change():
         vote, officers = store.vote(key), store.officers()
@@ -85,6 +89,8 @@ def freeze(
             raise OfficeError(str(error)) from None
         if paper_totals:
             questions = {each: with_totals_rule(question) for each, question in questions.items()}
+        if edition or any(needs_edition(each.contest) for each in questions.values()):
+            questions = {each: with_edition(question) for each, question in questions.items()}
 
         members = [replace(member, code=random_code()) for member in store.members(key)]
         if not members:
@@ -159,7 +165,8 @@ async def check_draft(cluster: Elections, vote: StoredVote) -> None:
     """Raises OfficeError if a node or site is too old to read a question of a vote."""
     with suppress(BadDraft):  # `freeze` says what is wrong
         for definition in definitions(vote.paper, vote.key).values():
-            await check_versions(cluster, replace(definition, secrecy=vote.secrecy))
+            question = with_edition(definition) if needs_edition(definition.contest) else definition
+            await check_versions(cluster, replace(question, secrecy=vote.secrecy))
 
 
 async def create(
@@ -271,9 +278,9 @@ async def _create(
 
     Nobody can read such an election until `ballot recover` has run.
     """
-    answer = await cluster.command(creation, timeout=seconds)
+    answer = await cluster.send(creation, timeout=seconds)
     if not (isinstance(answer, m.Refused) and answer.reason == "election_exists"):
         return answer, False
     if isinstance(await cluster.projection(creation.key, timeout=SECONDS_MAX), m.Refused):
         return answer, True
-    return await cluster.command(creation, timeout=seconds), False  # it may be back just now
+    return await cluster.send(creation, timeout=seconds), False  # it may be back just now

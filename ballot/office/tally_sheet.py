@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from ballot.files.sheets.cells import key
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of
-from ballot.files.tables.invalid_ballots import INVALID_LABELS, LABEL_ENDINGS
+from ballot.files.tables.kinds import INVALID_LABELS, LABEL_ENDINGS
 from ballot.i18n.language import current, language, say, speaking
 from ballot.i18n.numbers import whole_number
 from ballot.office.paper_ballots import NUMBER_CHARS_MAX, OTHERS

@@ -40,14 +40,14 @@ class RequestContext(NamedTuple):
 class Button(NamedTuple):
     """The button of an action. The form sends its `value` as `action`, and the command's fields.
 
-    An officer who needs a second one reads `ask` in place of `text`. The browser shows `warning`
-    before it sends the form.
+    An officer who needs a second one reads `ask` in place of `text`. If it `asks_first`, the
+    browser shows `ballot.office.consequences` once more before it sends the form.
     """
 
     value: str
     text: str
     ask: str
-    warning: str = ""
+    asks_first: bool = False
 
 
 class ActionWords(msgspec.Struct, frozen=True):
@@ -112,7 +112,7 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             "close",
             later("Close voting now"),
             later("Ask another officer to close voting now"),
-            later("Nobody will be able to vote after that."),
+            asks_first=True,
         ),
     ),
     m.ExtendElection: ActionWords(
@@ -130,7 +130,7 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             "certify",
             later("Declare the result final"),
             later("Ask another officer to declare the result final"),
-            later("Nobody will be able to change it after that."),
+            asks_first=True,
         ),
     ),
     m.InvalidateElection: ActionWords(
@@ -141,7 +141,7 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             "void",
             later("Declare the vote void"),
             later("Ask another officer to declare the vote void"),
-            later("None of the ballots in this vote will count."),
+            asks_first=True,
         ),
     ),
     m.AddVoters: ActionWords(

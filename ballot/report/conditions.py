@@ -12,7 +12,10 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from ballot.election import majorities
+from ballot.election.counting.vacancies import vacancy_options
+from ballot.election.edition import is_default_option
 from ballot.election.messages import Contest, Definition
+from ballot.election.method_rules import is_read
 from ballot.election.quorum import quorum_number, ratio, share, without_words
 from ballot.i18n.language import current, later, say, say_count
 from ballot.report.names import candidate_names
@@ -20,6 +23,16 @@ from ballot.report.names import candidate_names
 BY_LOT = later("Ties are decided by drawing lots.")
 BY_OFFICERS = later("Ties are decided by the officers of the vote.")
 TIE_DECIDED = later("If yes and no are tied, the officers decide.")
+FEWER_VOTES = later(
+    "A candidate with fewer votes than “{name}” is not elected, even if seats remain vacant."
+)
+LESS_PREFERRED = later(
+    "A candidate who loses to “{name}” head to head is not elected, even if seats remain vacant."
+)
+FRESH_COPY = later(
+    "Each seat that “{name}” wins remains vacant. Its surplus passes to a new copy of it, so it "
+    "can win several seats."
+)
 MAJORITIES = {
     (False, False, False): later("{part} of votes"),
     (False, False, True): later("{part} of members"),
@@ -125,16 +138,15 @@ def quorum_text(rule: str) -> str:
 
 def rules_without_effect(contest: Contest) -> tuple[str, ...]:
     """Returns a sentence for each quorum or majority that the method of a contest does not read."""
-    rules, is_motion = contest.rules, contest.method == "motion"
-    over_default = contest.method == "schulze" and bool(rules.default_option)
+    rules = contest.rules
     found = []
-    if rules.quorum and not (is_motion or over_default):
+    if rules.quorum and not is_read(contest, "quorum"):
         text = later(
             "The quorum of {value} has no effect, because this voting method does not use one."
         )
         found.append(say(text, value=rules.quorum))
-    for value, is_read in ((rules.majority, over_default), (rules.threshold, is_motion)):
-        if value and not is_read:
+    for rule, value in (("majority", rules.majority), ("threshold", rules.threshold)):
+        if value and not is_read(contest, rule):
             text = later(
                 "The majority of {value} has no effect, because this voting method does not use "
                 "one."
@@ -220,6 +232,8 @@ def _seats(contest: Contest) -> tuple[str, ...]:
     candidates = len(contest.candidates) - len(options)
     if contest.seats == 1:
         return (_can_win(1, candidates),)
+    if contest.rules.vacant_seats:
+        return (_can_win(contest.seats, candidates), *vacancy_sentences(contest))
 
     rivals = [id for id in options if not is_default_option(contest, id)]
     text = later("“{name}” counts as a candidate. If it wins a seat, that seat remains vacant.")
@@ -228,9 +242,15 @@ def _seats(contest: Contest) -> tuple[str, ...]:
     return (_can_win(contest.seats, candidates + len(rivals)), *explained)
 
 
-def is_default_option(contest: Contest, id: str) -> bool:
-    """Returns whether every winner must beat this option, so that it can keep all seats vacant."""
-    return contest.method == "schulze" and id == contest.rules.default_option
+def vacancy_sentences(contest: Contest) -> list[str]:
+    """Returns for each option of the rule `vacant_seats` how it leaves seats vacant."""
+    text = FEWER_VOTES
+    if contest.method in ("schulze", "star"):
+        text = LESS_PREFERRED
+    elif contest.method.startswith("stv"):
+        text = FRESH_COPY
+    options = [id for id in vacancy_options(contest) if not is_default_option(contest, id)]
+    return [say(text, name=candidate_names(contest)[id].short) for id in options]
 
 
 def _can_win(seats: int, candidates: int) -> str:

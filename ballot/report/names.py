@@ -10,6 +10,7 @@ from functools import lru_cache
 
 import msgspec
 
+from ballot.election.counting.vacancies import origin_of
 from ballot.election.messages import Contest, Definition
 from ballot.election.short_names import SHORT_CHARS_MAX, Name, alike, cut, short_names  # noqa: F401
 from ballot.election.validation import motion_answers
@@ -29,6 +30,9 @@ _BLOCKS_FROM_RIGHT = re.compile(
 )
 """The blocks that have all letters of languages which are written from right to left."""
 
+_COPY_NUMBER = re.compile(r"(?<=.) #[0-9]{1,4}$")
+"""Tells the copies of an option apart, so it is never cut off."""
+
 DIRECTION_MARKS = "\u200e\u200f\u061c"
 """Invisible, but usual beside numbers and signs in text from right to left."""
 
@@ -41,13 +45,24 @@ NOBODY = later("None of these")
 """The candidate that wins if nobody should."""
 
 
+class _Names(dict[str, Name]):
+    """Also knows the copies of an option, which are in the rounds of STV but on no ballot paper."""
+
+    def __missing__(self, id: str) -> Name:
+        origin = origin_of(id)
+        if origin is None or origin[0] not in self:
+            raise KeyError(id)
+        name, number = self[origin[0]], origin[1]
+        return Name(f"{name.full} #{number}", f"{name.short} #{number}", name.party)
+
+
 @lru_cache(CONTESTS_KEPT_MAX)
 def candidate_names(contest: Contest) -> Mapping[str, Name]:
     """Returns the name of each candidate by its id: see `short_names` and `visible`."""
-    return {
-        id: Name(visible(name.full), visible(name.short), visible(name.party))
+    return _Names(
+        (id, Name(visible(name.full), visible(name.short), visible(name.party)))
         for id, name in short_names(contest.candidates).items()
-    }
+    )
 
 
 def question_titles(questions: Mapping[str, Definition]) -> dict[str, str]:
@@ -95,6 +110,15 @@ def shorten(text: str, limit: int) -> str:
     return visible(cut(text, limit))
 
 
+def terminal_width(text: str) -> int:
+    """Returns how many columns of a terminal a text takes."""
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len  # slow to load, and most counts do not need it
+
+    return cell_len(text)
+
+
 def text_width(text: str) -> float:
     """Returns an estimate of the width of a text, as a number of small letters."""
     return sum(_letter_width(c) for c in text)
@@ -102,6 +126,8 @@ def text_width(text: str) -> float:
 
 def fit(text: str, width: float) -> str:
     """Returns a text that is not wider than a number of small letters, cut if necessary."""
+    if text_width(text) > width and (copy := _COPY_NUMBER.search(text)):
+        return fit(text[: copy.start()], width - text_width(copy[0])) + copy[0]
     limit = len(text)
     while limit > 1 and text_width(shorten(text, limit)) > width:
         limit -= 1
@@ -109,7 +135,7 @@ def fit(text: str, width: float) -> str:
 
 
 def _letter_width(character: str) -> float:
-    if unicodedata.east_asian_width(character) in ("W", "F"):
+    if terminal_width(character) == 2:
         return 1.8
     return 1.2 if character.isupper() else 1.0
 

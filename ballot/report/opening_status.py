@@ -10,10 +10,18 @@ from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
 from ballot.installation import current_installation
+from ballot.report.stages import Stage
 
 KEY_IS_LOST = later(
     "The key to the envelopes in this vote has been lost, for example because the server was "
     "restored from a backup. Nobody can open them."
+)
+KEY_IS_LOCKED = later(
+    "The key to the envelopes is locked, for example because the server was restored or moved. "
+    "Before the ballots can be counted, an officer must open their link."
+)
+CANNOT_SAVE_KEY = later(
+    "The server cannot save the key to the envelopes. Please tell its administrator: {reason}"
 )
 ONLY_VOID = later(
     "This vote therefore has no result. The officers can only declare it void and start a new one."
@@ -43,6 +51,17 @@ def holder_name(community: str) -> str:
 def lost_key_notice() -> str:
     """Returns why a vote whose only key is lost has no result, and what officers can do."""
     return _no_result(say(KEY_IS_LOST)).text
+
+
+def locked_stage(stage: Stage, *, has_closed: bool) -> Stage:
+    """Returns the stage of a vote whose key is locked. Members can still vote until the close."""
+    stage = msgspec.structs.replace(stage, public=KEY_IS_LOCKED)
+    if not has_closed:
+        return stage
+    closed = later(
+        "Voting has closed. Before the ballots can be counted, an officer must open their link."
+    )
+    return msgspec.structs.replace(stage, ballot=closed, untimed=closed)
 
 
 def missing_key_notice(community: str) -> str:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
 import msgspec
 
 from ballot.election.counting.result import Result, Round, Votes
-from ballot.election.messages import Contest, Definition
+from ballot.election.counting.vacancies import with_copies
+from ballot.election.messages import Candidate, Definition
 from ballot.election.short_names import cut, short_names
 from ballot.report.names import printable
 from ballot.report.rounds import continuing, lacks_quorum
@@ -40,14 +41,16 @@ def rcvis_json(definition: Definition, result: Result) -> str:
 
     config = {"contest": cut(printable(definition.title), TITLE_CHARS_MAX)}
     quota: Votes | None = result.quota
-    counted = [*continuing(result).rounds]
+    candidates = with_copies(definition.contest, result)
+    copies = [each.id for each in candidates[len(definition.contest.candidates) :]]
+    counted = [*_from_the_start(continuing(result).rounds, copies)]
     if result.method == "stv-meek" and counted:
         quota = counted[-1].quota or None  # the format has a single threshold
         counted = _meek_rounds(counted)
     if quota is not None and not lacks_quorum(result):
         config["threshold"] = _number(quota)
 
-    names = _distinct_names(definition.contest)
+    names = _distinct_names(candidates)
     elected_in = _election_rounds(result)
     rounds = [
         {
@@ -58,6 +61,13 @@ def rcvis_json(definition: Definition, result: Result) -> str:
         for round_ in counted
     ]
     return msgspec.json.encode({"config": config, "results": rounds}).decode() + "\n"
+
+
+def _from_the_start(rounds: Sequence[Round], copies: Sequence[str]) -> Iterator[Round]:
+    """Lists the copies of an option in the rounds before they stand: RCVis lets nobody join."""
+    for round_ in rounds:
+        copies = [id for id in copies if id not in round_.tally]
+        yield msgspec.structs.replace(round_, tally=round_.tally | dict.fromkeys(copies, 0))
 
 
 def _meek_rounds(rounds: list[Round]) -> list[Round]:
@@ -77,11 +87,11 @@ def _meek_rounds(rounds: list[Round]) -> list[Round]:
     return [*fitted[:-1], msgspec.structs.replace(fitted[-1], eliminated=())]
 
 
-def _distinct_names(contest: Contest) -> dict[str, str]:
+def _distinct_names(candidates: Sequence[Candidate]) -> dict[str, str]:
     """Returns a different name for each id, since the format knows candidates only by name."""
     taken = {*_RESERVED_NAMES}
     names = {}
-    for place, (id, name) in enumerate(short_names(contest.candidates).items(), start=1):
+    for place, (id, name) in enumerate(short_names(candidates).items(), start=1):
         text = printable(f"{name.full} ({name.party})" if name.party else name.full)
         while not text or text.casefold() in taken:
             text = f"{text} (no. {place})".strip()

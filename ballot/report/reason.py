@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
+from ballot.election.counting.vacancies import vacancy_options
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, ratio
 from ballot.election.validation import motion_answers
@@ -12,7 +13,7 @@ from ballot.i18n.numbers import number
 from ballot.report.conditions import part_text, quorum_text
 from ballot.report.names import candidate_names
 from ballot.report.notes import missed_rules
-from ballot.report.rounds import lacks_quorum
+from ballot.report.rounds import lacks_quorum, seats_won
 from ballot.report.sentences import Status, elected, headline, motion_threshold, people
 from ballot.report.shares import hides_totals
 
@@ -61,11 +62,14 @@ def _headline(definition: Definition, result: Result, status: Status, eligible: 
         return say("Nobody is elected: {why}", why=_no_quorum(result))
     text = headline(definition, result.winners, status)
     if hides_totals(definition, result):
-        return text
+        vacant = _empty_seats(definition, result) if result.vacant and result.winners else ""
+        return f"{text}; {vacant}" if vacant else text
     seated = elected(definition, result.winners)
     if result.undecided:
         tie = _undecided(definition, result.undecided, status)
-        return f"{text}; {tie}" if seated else say("A tie: {why}", why=tie)
+        said = f"{text}; {tie}" if seated else say("A tie: {why}", why=tie)
+        vacant = _empty_seats(definition, result) if result.vacant else ""
+        return f"{said}; {vacant}" if vacant else said
     if definition.contest.method == "motion":
         rules = definition.contest.rules
         if rules.majorities or rules.quorums or definition.by_share:
@@ -175,7 +179,7 @@ def _tie(definition: Definition, result: Result) -> str:
     tie = next((tie for tie in reversed(ties) if tie.by == "lot"), ties[-1])
     who = people(tie.candidates, candidate_names(definition.contest))
     decided = say(DECIDED_BY[tie.by], names=who)
-    if {*tie.candidates} & {*result.winners}:
+    if {*tie.candidates} & {*seats_won(result)}:
         return decided
     return say("{text} in round {round}", text=decided, round=tie.round)
 
@@ -188,8 +192,9 @@ def _matters(tie: Tie, result: Result) -> bool:
     """
     if tie.outcome == "transferred":
         return False
-    if {*tie.candidates} & {*result.winners}:
-        return not {*tie.candidates} <= {*result.winners}
+    winners = {*seats_won(result)}
+    if {*tie.candidates} & winners:
+        return not {*tie.candidates} <= winners
     if tie.by != "lot" or result.method == "star" or not result.rounds:
         return tie.by == "lot"
     tally = result.rounds[tie.round - 1].tally
@@ -207,11 +212,12 @@ def _kept_out(definition: Definition, result: Result, eligible: int | None) -> s
     default = rules.default_option
     if not default or pairwise is None or default not in order:
         return ""
-    last = result.winners[-1]
+    last, options = result.winners[-1], vacancy_options(definition.contest)
     missed = [
         c
         for c in order[order.index(default) + 1 :]
         if pairwise[c][default] > pairwise[default][c] and pairwise[c][last] > pairwise[last][c]
+        if all(pairwise[c][option] >= pairwise[option][c] for option in options)
     ]
     if not missed:
         return ""

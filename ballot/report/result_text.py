@@ -10,12 +10,13 @@ import msgspec
 from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.counting.schulze import UNRANKED
+from ballot.election.counting.vacancies import with_copies
 from ballot.election.messages import Definition
 from ballot.files.no_ballots import RULES_LABEL
 from ballot.i18n.numbers import exact, listing, percent
-from ballot.report.names import candidate_names, printable
+from ballot.report.names import candidate_names, printable, terminal_width
 from ballot.report.reason import correction, headline_with_reason, reasons
-from ballot.report.rounds import ROUNDED, is_bloc_star, readable, star_seats
+from ballot.report.rounds import ROUNDED, is_bloc_star, readable, seats_won, star_seats
 from ballot.report.sentences import (
     ballots_sentence,
     outcome,
@@ -39,7 +40,8 @@ def result_text(
     `eligible` is the number of people who could vote, if it is known.
     """
     result = in_votes(definition, result)
-    names = {id: printable(name.short) for id, name in candidate_names(definition.contest).items()}
+    known = candidate_names(definition.contest)
+    names = {c.id: printable(known[c.id].short) for c in with_copies(definition.contest, result)}
     width = max(width, WIDTH_MIN)
 
     def wrapped(text: str) -> list[str]:
@@ -106,19 +108,22 @@ def _values(definition: Definition) -> Iterator[str]:
 def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
     """Yields the lines of a table. The first column is text, the others are numbers."""
     rows = [[_cut(row[0]), *row[1:]] for row in rows]
-    widths = [max(len(row[i]) for row in (head, *rows)) for i in range(len(head))]
-    for row in (head, *rows):
-        cells = [cell.rjust(w) for cell, w in zip(row[1:], widths[1:], strict=True)]
-        yield "  ".join((row[0].ljust(widths[0]), *cells)).rstrip()
+    widths = [max(map(terminal_width, column)) for column in zip(head, *rows, strict=True)]
+    for name, *numbers in (head, *rows):
+        padding = " " * (widths[0] - terminal_width(name))
+        cells = map(str.rjust, numbers, widths[1:], strict=True)
+        yield "  ".join((name + padding, *cells)).rstrip()
 
 
 def _cut(name: str) -> str:
-    """Cuts a long name, but not a short text in brackets, which tells it from another one."""
-    if len(name) <= NAME_COLUMNS_MAX:
+    """Cuts a long name, but not a short text in brackets or after "#", which tells it apart."""
+    if terminal_width(name) <= NAME_COLUMNS_MAX:
         return name
-    _, bracket, mark = name.rpartition(" (")
-    end = f"{bracket}{mark}" if bracket and len(mark) <= NAME_COLUMNS_MAX // 2 else ""
-    return f"{name[: NAME_COLUMNS_MAX - 1 - len(end)]}…{end}"
+    from rich.cells import set_cell_size  # slow to load
+
+    _, bracket, mark = name.rpartition(" #" if name[-1].isdecimal() else " (")
+    end = f"{bracket}{mark}" if bracket and terminal_width(mark) <= NAME_COLUMNS_MAX // 2 else ""
+    return f"{set_cell_size(name, NAME_COLUMNS_MAX - 1 - terminal_width(end))}…{end}"
 
 
 def _tally_table(result: Result, names: Mapping[str, str]) -> Iterator[str]:
@@ -154,8 +159,9 @@ def _round_table(result: Result, names: Mapping[str, str], width: int) -> Iterat
     widest = max(len(exact(v)) for v in figures)
     fit = max(2, (width - NAME_COLUMNS_MAX) // (widest + 2))
     shown = [rounds[0], *rounds[1:][1 - fit :]]
-    winners = {c: place for place, c in enumerate(result.winners)}
-    places = {c: (winners.get(c, len(winners)), *_end(rounds, c)) for c in rounds[0].tally}
+    winners = {c: place for place, c in enumerate(seats_won(result))}
+    ids = dict.fromkeys(c for round_ in rounds for c in round_.tally)
+    places = {c: (winners.get(c, len(winners)), *_end(rounds, c)) for c in ids}
     rows = [
         (names[c], *(_votes(round_, c) for round_ in shown))
         for c in sorted(places, key=lambda c: places[c])

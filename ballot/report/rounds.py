@@ -40,6 +40,13 @@ def lacks_quorum(result: Result) -> bool:
     return result.quorum_check in ("missed", "unknown")
 
 
+def seats_won(result: Result) -> tuple[str, ...]:
+    """Returns the winners, including the copies of an option that STV has elected."""
+    if not (result.rules.vacant_seats and result.rounds):
+        return result.winners
+    return tuple(id for round_ in result.rounds for id in round_.elected)
+
+
 def is_bloc_star(result: Result) -> bool:
     """Returns whether STAR has filled several seats."""
     return result.method == "star" and len(result.winners) > 1
@@ -95,8 +102,9 @@ def standing(result: Result) -> list[str]:
             last[id] = round_.round, votes
     for id, votes in (result.tally or {}).items():
         last[id] = 1, votes
-    rest = sorted((id for id in last if id not in result.winners), key=lambda id: last[id])
-    return [*result.winners, *reversed(rest)]
+    winners = seats_won(result)
+    rest = sorted((id for id in last if id not in winners), key=lambda id: last[id])
+    return [*winners, *reversed(rest)]
 
 
 def percent_base(result: Result, tally: Mapping[str, Votes]) -> Votes:

@@ -26,7 +26,7 @@ from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import number
 from ballot.i18n.rounding import in_tenths
 from ballot.report.names import fit, text_width
-from ballot.report.rounds import round_name, standing
+from ballot.report.rounds import round_name, seats_won, standing
 
 NAMED_MAX = 8
 """Further losers share the bar of the others."""
@@ -79,8 +79,8 @@ def colours(result: Result) -> dict[str, str]:
     With several winners, a colour means a seat: colours repeat if necessary, and losers are grey.
     Otherwise the best candidates have a colour each.
     """
-    order = standing(result)
-    coloured = result.winners if len(result.winners) > 1 else order[:COLOURS]
+    order, winners = standing(result), seats_won(result)
+    coloured = winners if len(winners) > 1 else order[:COLOURS]
     return dict.fromkeys(order, GREY) | {id: f"c{i % COLOURS}" for i, id in enumerate(coloured)}
 
 
@@ -110,7 +110,7 @@ def diagram(result: Result) -> Diagram:
         for id, votes in round_.tally.items():
             peak[id] = max(peak[id], votes)
     large = [id for id in order if peak[id] * SMALL >= result.votes]
-    least = len(result.winners) + 1  # with the best loser
+    least = len(seats_won(result)) + 1  # with the best loser
     named = max(least, min(len(large), NAMED_MAX))
     if len(order) - named == 1:
         named = len(order)
@@ -126,7 +126,7 @@ def diagram(result: Result) -> Diagram:
     return Diagram(
         groups=groups,
         columns=columns,
-        bars=tuple(_bars(result.rounds[i], groups, result.winners) for i in columns),
+        bars=tuple(_bars(result.rounds[i], groups, seats_won(result)) for i in columns),
         flows=tuple(_flows(result.rounds[a:b], member) for a, b in pairwise(columns)),
         left_out=tuple(r.round for r in result.rounds if r.round not in shown),
     )
@@ -328,7 +328,7 @@ class _Drawing:
         """Returns the votes and what happened to the candidate in this round."""
         round_ = self.result.rounds[self.shown.columns[column]]
         last = column == len(self.shown.bars) - 1
-        if group in round_.elected or (last and group in self.result.winners):
+        if group in round_.elected or (last and group in seats_won(self.result)):
             return f"{escape(_figure(votes))} ✓"
         out = group in round_.eliminated
         return escape(say("{votes} out", votes=_figure(votes)) if out else _figure(votes))

@@ -93,6 +93,7 @@ def public_result(definition: Definition, result: Result) -> PublicResult:
         informal=0,
         changes=result.changes,
         quorum_check=result.quorum_check,
+        vacant=result.vacant,
     )
 
 

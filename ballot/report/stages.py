@@ -40,7 +40,7 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
     - public: on the page of an election that has no result now
     - ballot, untimed: the first sentence for members, with the `{time}` of the opening or of the
       close, or if nobody knows it
-    - present, missing: to members who ask for their ballot, if it is there or not
+    - has_ballots: whether members can ask if their ballot is in the box
     - link: from the ballot page to that of the election, if that has more than the ballot page
     - mails: those that are of use now. All others in the queue are not sent
     - passes: whether the next stage comes soon, so that pages poll for it
@@ -51,8 +51,7 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
     public: str
     ballot: str
     untimed: str
-    present: str = ""
-    missing: str = ""
+    has_ballots: bool = False
     link: str = ""
     mails: frozenset[str] = frozenset()
     passes: bool = False
@@ -70,11 +69,11 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
 AFTER_CLOSE = later("Results are counted after voting has closed.")
 NO_RESULT = later("The result is not available at the moment.")
 WITH_LINKS = frozenset({"invitation", "reminder", "new link", "link"})
-"""Mails that are of no use without the personal link, and so after the close."""
+"""Mails that contain the personal link."""
 ABOUT_BALLOTS = frozenset({"receipt", "replaced", "on paper"})
-ABOUT_VOTE = frozenset({"new time", "candidates", "proxy"})
-WAS_THERE = later("Your ballot was in the box when voting closed.")
-WAS_MISSING = later("You had no ballot in the box when voting closed.")
+_AFTER_VOTING = ABOUT_BALLOTS | {"link"}
+"""Members still need their link, to compare the number of their ballot."""
+ABOUT_VOTE = frozenset({"new time", "candidates", "proxy", "restored"})
 IS_VOID = later(
     "This vote has been declared void. Voting is no longer possible, and none of the ballots count."
 )
@@ -85,8 +84,7 @@ _OPEN = Stage(
     public=AFTER_CLOSE,
     ballot=later("Voting closes: {time}."),
     untimed="",
-    present=later("You have a ballot in the box. You can replace it until voting closes."),
-    missing=later("You have no ballot in the box yet."),
+    has_ballots=True,
     mails=WITH_LINKS | ABOUT_BALLOTS | ABOUT_VOTE,
 )
 _COUNTED = Stage(
@@ -95,10 +93,9 @@ _COUNTED = Stage(
     public=NO_RESULT,
     ballot=later("Voting closed: {time}."),
     untimed=later("Voting has closed."),
-    present=WAS_THERE,
-    missing=WAS_MISSING,
+    has_ballots=True,
     link=later("See the result"),
-    mails=ABOUT_BALLOTS | {"result"},
+    mails=_AFTER_VOTING | {"result"},
 )
 _FINAL = msgspec.structs.replace(
     _COUNTED,
@@ -163,7 +160,7 @@ STAGES: dict[Name, Stage] = {
         ballot=later("Voting closed: {time}. The officers are now counting the paper ballots."),
         untimed=later("Voting has closed. The officers are now counting the paper ballots."),
         link=later("What happened"),
-        mails=ABOUT_BALLOTS,
+        mails=_AFTER_VOTING,
     ),
     "counting": msgspec.structs.replace(
         _COUNTED,
@@ -183,7 +180,7 @@ STAGES: dict[Name, Stage] = {
     ),
     "final": _FINAL,
     "broken": msgspec.structs.replace(
-        _COUNTED, status=later("No result"), link=later("What happened"), mails=ABOUT_BALLOTS
+        _COUNTED, status=later("No result"), link=later("What happened"), mails=_AFTER_VOTING
     ),
     "void": Stage(
         status=later("Declared void"),

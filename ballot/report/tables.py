@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from ballot.election.counting.result import Result, Round, Votes
+from ballot.election.counting.vacancies import with_copies
 from ballot.election.messages import Definition
 from ballot.election.short_names import Name
 from ballot.files.sheets.cells import without_formulas
@@ -21,6 +22,7 @@ from ballot.report.rounds import (
     is_bloc_star,
     percent_base,
     round_name,
+    seats_won,
     standing,
     star_seats,
 )
@@ -106,11 +108,11 @@ def summary_table(result: Result, names: Mapping[str, Name]) -> Table:
     last: dict[str, Round] = {}
     for round_ in result.rounds:
         last |= dict.fromkeys(round_.tally, round_)
-    rows = []
+    rows, winners = [], seats_won(result)
     for id in standing(result):
         first, final = result.rounds[0].tally.get(id, 0), last[id]
         became = NOTHING
-        if id in result.winners:
+        if id in winners:
             elected = next((r.round for r in result.rounds if id in r.elected), final.round)
             became = Cell(f"{elected} ✓", "won")
         elif id in final.eliminated:
@@ -240,8 +242,9 @@ def result_csv(definition: Definition, result: Result) -> str:
     text.write(BYTE_ORDER_MARK)
     table = csv.writer(text)
     table.writerow(["id", "candidate", "elected", *(f"round {r.round}" for r in rounds)])
-    for candidate in definition.contest.candidates:
-        place = result.winners.index(candidate.id) + 1 if candidate.id in result.winners else ""
+    winners = seats_won(result)
+    for candidate in with_copies(definition.contest, result):
+        place = winners.index(candidate.id) + 1 if candidate.id in winners else ""
         who = (without_formulas(printable(text)) for text in (candidate.id, candidate.name))
         table.writerow([*who, place, *(r.tally.get(candidate.id, "") for r in rounds)])
     if result.rounds:
@@ -253,4 +256,6 @@ def result_csv(definition: Definition, result: Result) -> str:
         table.writerow(["", "blank", "", result.blank])
         if result.overvoted:
             table.writerow(["", "too many marks", "", result.overvoted])
+    if result.vacant:
+        table.writerow(["", "vacant seats", result.vacant])
     return text.getvalue()

@@ -254,10 +254,17 @@ def _report(restored: Restored, folder: Path) -> Iterator[str]:
     if restored.unfinished:
         yield "the following were not final, so any later ballots and changes are missing:"
     for key in restored.unfinished:
-        is_lost = key in restored.unopened
-        yield f"  {key}" + (" (secret: officers can only declare it void)" if is_lost else "")
-    if {*restored.unfinished} - {*restored.unopened}:
+        if key in restored.locked:
+            yield f"  {key} (secret: its key is locked)"
+        elif key in restored.lost:
+            yield f"  {key} (secret: officers can only declare it void)"
+        else:
+            yield f"  {key}"
+    if restored.locked:
+        yield "an officer must open their link before secret ballots can be counted"
+    if {*restored.unfinished} - {*restored.lost}:
         yield "tell their officers: members who have voted since then must vote again"
+        yield "officers must also repeat their own steps since then, such as opening a vote"
     yield (
         "officers' links are as they were at that time; to revoke or replace one, use: ballot "
         "officer NAME"

@@ -4,8 +4,9 @@ Logs come first, the records and the officers' file last. So no log is ahead of 
 officers' file has each code that a log knows. If members or officers have changed meanwhile, the
 logs are read further, and the other two again: a member's new code would be worth nothing.
 
-Only what is named here gets into a backup. The keys of envelopes never do: an old backup would open
-ballots for ever. The journal and the site's caches fill themselves again.
+Only what is named here gets into a backup. Working keys never do, nor the id that names them: the
+officers' file has the keys of envelopes in locked form. The journal and the site's caches fill
+themselves again.
 """
 
 from __future__ import annotations
@@ -55,6 +56,8 @@ OF_PEOPLE: Final = (
     m.OfficersChanged,
 )
 """The officers' file must not be ahead of a log by one of these events."""
+ENDS_LOCKS: Final = (m.ElectionValidated, m.ElectionInvalidated)
+"""Nor by these: it would lack the locks that the restored vote still needs."""
 
 
 def small_files(node: NodeFile) -> dict[Role, Path]:
@@ -216,10 +219,10 @@ def _read_after(
 
 
 def _is_behind(node: NodeFile, key: str, end: EntryId) -> bool:
-    """Returns whether the people of an election have changed after an entry."""
+    """Returns whether the people or locks of an election may have changed after an entry."""
     try:
         return any(
-            isinstance(event, OF_PEOPLE)
+            isinstance(event, (*OF_PEOPLE, *ENDS_LOCKS))
             for _, entries in _entries_after(node, key, end)
             for entry in entries
             for _, event in decode_all(entry)

@@ -54,13 +54,15 @@ _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 class Restored(msgspec.Struct, frozen=True):
     """The time of a backup in ms since 1970, and its elections.
 
-    `unfinished` were not final. Of these, `unopened` are secret, and their keys are lost.
+    `unfinished` were not final. Of these, `locked` are secret and wait for an officer's link, and
+    `lost` are secret without a lock, as in the backups of earlier versions.
     """
 
     at: int
     elections: int
     unfinished: tuple[str, ...]
-    unopened: tuple[str, ...]
+    locked: tuple[str, ...]
+    lost: tuple[str, ...]
 
 
 class _Progress:
@@ -109,17 +111,21 @@ def build(folder: Path, parts: Iterator[Part], now: int) -> Restored:
         office.commit()
     left = {key: log for key, log in logs.items() if log.status not in (*FINISHED, "absent")}
     with closing(OfficeStore(officers_file(node))) as store, store.change():
+        unopened = [key for key, log in left.items() if log.is_unopened]
+        locked = tuple(key for key in unopened if store.locks(key))
+        lost = tuple(key for key in unopened if key not in locked)
         for vote in store.votes():
-            _mend_vote(store, vote, left, now)
+            _mend_vote(store, vote, left, now, is_lost=any(key in lost for key in vote.sealed))
     note_server_backup(folder, head.at)
-    unopened = tuple(key for key, log in left.items() if log.is_unopened)
     elections = sum(log.status != "absent" for log in logs.values())
-    return Restored(head.at, elections, tuple(left), unopened)
+    return Restored(head.at, elections, tuple(left), locked, lost)
 
 
 def _write_small_files(folder: Path, head: BackupHead) -> NodeFile:
     text, fields = head.node, yaml.safe_load(head.node)
-    if any(fields.get(name) != place for name, place in PLACES.items()):
+    # The first start chooses the place for working keys: the saved one is that of another server.
+    had_key_dir = fields.pop("key_dir", None) is not None
+    if had_key_dir or any(fields.get(name) != place for name, place in PLACES.items()):
         text = yaml.safe_dump(fields | PLACES, allow_unicode=True, sort_keys=False)
     _write_private(folder / SERVER_FILE, text.encode())
     node = load_node(folder / SERVER_FILE)
@@ -198,7 +204,12 @@ def _complete_log(
 
 
 def _mend_vote(
-    store: OfficeStore, vote: StoredVote, unfinished: Mapping[str, _Progress], now: int
+    store: OfficeStore,
+    vote: StoredVote,
+    unfinished: Mapping[str, _Progress],
+    now: int,
+    *,
+    is_lost: bool,
 ) -> None:
     """Takes back what the officers' file may know beyond the logs, and mails that could be untrue.
 
@@ -210,7 +221,6 @@ def _mend_vote(
         is_closed = all(log.status not in ("sealed", "open") for log in logs)
         closed_at = vote.closed_at if is_closed else 0
         store.save(replace(vote, ended_at=0, is_void=False, closed_at=closed_at))
-    is_lost = any(log.is_unopened for log in logs)
     untold = set[int]()
     for mail in store.mails(vote.key):
         is_true = mail.kind in STILL_TRUE if logs else mail.kind not in ("sample", "request")

@@ -26,7 +26,8 @@ from ballot.cluster.node import (
     check_owner,
     load_node,
 )
-from ballot.server.options import Fields, ServerOptions, changed_fields, first_fields
+from ballot.server.key_dir import choose_key_dir
+from ballot.server.options import Fields, ServerOptions, changed_fields, first_fields, literal
 from otp.core.system.disks import is_on_disk
 from otp.core.system.file_systems import lock_file
 from otp.core.system.files import make_folder, write_file
@@ -84,6 +85,9 @@ def open_folder(folder: Path, options: ServerOptions) -> tuple[NodeFile, int]:
         saved = _saved_fields(folder) if is_set_up(folder) else None
         fields = first_fields(options) if saved is None else changed_fields(saved, options)
         fields["socket_dir"] = _socket_dir(folder, fields)
+        key_dir = None if saved is None else load_node(folder / SERVER_FILE).key_dir
+        if (chosen := str(choose_key_dir(folder, key_dir))) != key_dir:
+            fields["key_dir"] = literal(chosen)
         with suppress(FileExistsError):
             create_token(folder)
         for name, text in (("authkey", secrets.token_hex(32)), (MAIL_FILE, _MAIL_EXAMPLE)):

@@ -20,7 +20,10 @@ from otp.client.service.volumes import used_paths
 
 @contextmanager
 def as_service_user(folder: Path) -> Iterator[None]:
-    """Lets root act as the folder's owner, so that the service can read the files it creates."""
+    """Lets root act as the folder's owner, so that the service can read the files it creates.
+
+    It also gets the owner's state folder, which the service will use for its working keys.
+    """
     owner = None
     if os.getuid() == 0 and folder.exists():
         with suppress(KeyError):  # `check_owner` refuses the folder of an unknown user
@@ -30,7 +33,9 @@ def as_service_user(folder: Path) -> Iterator[None]:
         return
     group = os.getegid()
     groups = os.getgroups()
+    environ = dict(os.environ)
     try:
+        os.environ["XDG_STATE_HOME"] = f"{owner.pw_dir}/.local/state"
         os.initgroups(owner.pw_name, owner.pw_gid)
         os.setegid(owner.pw_gid)
         os.setresuid(owner.pw_uid, owner.pw_uid, 0)
@@ -39,6 +44,8 @@ def as_service_user(folder: Path) -> Iterator[None]:
         os.setresuid(0, 0, 0)
         os.setegid(group)
         os.setgroups(groups)
+        del os.environ["XDG_STATE_HOME"]
+        os.environ.update(environ)
 
 
 def server_unit(folder: Path, file: NodeFile, *, system: bool) -> Unit:

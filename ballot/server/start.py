@@ -34,7 +34,7 @@ def mail_settings(folder: Path) -> dict[str, str]:
     """Returns the variables of the folder's mail file. Raises ClusterError for a mistake."""
     file = folder / MAIL_FILE
     try:
-        variables = environment.read(str(file), required=False)
+        variables = environment.read(str(file), required=False, expands=False)
     except environment.EnvFileError as error:
         raise ClusterError(str(error)) from None
     if (merged := {**os.environ, **variables}).get("SMTP_URL"):

@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 from litestar import Litestar, MediaType, Request, Response, get
 from litestar.datastructures import State
 from litestar.di import Provide
-from litestar.exceptions import HTTPException, ServiceUnavailableException
+from litestar.exceptions import HTTPException, NotFoundException, ServiceUnavailableException
 from litestar.handlers import HTTPRouteHandler
 from litestar.openapi.config import OpenAPIConfig
 from litestar.response import Redirect
@@ -50,6 +50,7 @@ from ballot.web.office import (
 )
 from ballot.web.office.context import Office, Visit, checked_visit
 from ballot.web.office.exact_results import ExactResults
+from ballot.web.office.unsaved import refused_page
 from ballot.web.public import TEMPLATES as PUBLIC_TEMPLATES
 from ballot.web.public import api_routes, page_routes
 from ballot.web.public.api_routes import ABOUT_API
@@ -114,14 +115,21 @@ async def _before(request: Request[Any, Any, Any]) -> Response[Any] | None:
         return answer
 
     if request.route_handler.opt.get("calls_fresh_read", False):
-        await check_access(request)
-        return None
+        return await _refusal(request)
 
     reading = asyncio.create_task(fresh_read())  # both can take two round trips
     try:
-        await check_access(request)
+        return await _refusal(request)
     finally:
         await reading
+
+
+async def _refusal(request: Request[Any, Any, Any]) -> Response[Any] | None:
+    """Returns None if a request may pass. A refused form gets a page that keeps its text."""
+    try:
+        await check_access(request)
+    except (NotSignedIn, NotFoundException, NotAdmitted) as error:
+        return await refused_page(request, error)
     return None
 
 

@@ -37,7 +37,6 @@ from benchmarks.recovery.election import FILLERS, READY_S_MAX
 from benchmarks.report import Row, at_most
 from benchmarks.support.clusters import EndlessLoad, ballots
 from benchmarks.support.etcd_client import EtcdClient
-from otp.client.control_connection import ControlConnection
 from otp.copies.store_readers import CopyReader
 from otp.core.reports import Report
 from otp.core.requests import RecentReports
@@ -168,8 +167,8 @@ def _crashes(since: float) -> int:
     """Returns how many processes have crashed in the cluster since a time."""
     reports: list[Report] = []
     for node in NODES.nodes:
-        with closing(ControlConnection.of(socket_dir(node))) as control:
-            reports += control.ask(RecentReports(REPORTS_MAX), timeout=READY_S_MAX)
+        with otp.Node(socket_dir(node)) as connected:
+            reports += connected.control.ask(RecentReports(REPORTS_MAX), timeout=READY_S_MAX)
     exits = [each for each in reports if isinstance(each, otp.ChildExited) and each.at >= since]
     return sum(each.reason.kind not in ENDS_ON_PURPOSE for each in exits)
 

@@ -24,7 +24,6 @@ from benchmarks.support.versions import ROOT
 
 ROUNDS, ROUNDS_QUICK = 9, 3
 TURNS: Final = 3  # in each round
-ITEMS: Final = 3_000  # in each turn
 IDLE_S: Final = 0.1
 IDLE_CPU_S_MAX: Final = 0.002
 BUSY_S_MAX: Final = 120
@@ -79,20 +78,19 @@ def one_round(workload: str, pool: str) -> Sample:
     ) as program:
         answer(program)
         if workload == "memory":
-            print(1, file=program.stdin, flush=True)
+            print(file=program.stdin, flush=True)
             answer(program)
         elapsed = time.monotonic() - start
         cpu = cpu_seconds_when_idle(program.pid)
 
-        if workload in ("kill", "item"):  # the start does not count
-            operations = ITEMS if workload == "item" else 1
+        if workload == "kill":  # the start does not count
             times = []
             for _ in range(repeats(TURNS)):
-                print(operations, file=program.stdin, flush=True)
+                print(file=program.stdin, flush=True)
                 times.append(answer(program))
                 after = cpu_seconds_when_idle(program.pid)
             elapsed = median(times)
-            cpu = (after - cpu) / len(times) / operations
+            cpu = (after - cpu) / len(times)
         return Sample(elapsed * 1e3, cpu * 1e3, pss_mib(program.pid))
 
 

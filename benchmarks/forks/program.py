@@ -1,7 +1,7 @@
 """A script with a pool: `program.py WORKLOAD POOL`.
 
-It prints a line at its first result. For each line of input, it then takes a turn, and prints the
-seconds of one operation. The setup is at the top level, where workers without `fork` repeat it.
+It prints a line at its first result. For each line of input, it then takes a turn, and prints its
+seconds. The setup is at the top level, where workers without `fork` repeat it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from time import monotonic
 from typing import Any, Final
 
 WORKLOAD, POOL = sys.argv[1:]
-WORKERS: Final = {"memory": 4, "kill": 1, "start": 4, "item": 2}[WORKLOAD]
+WORKERS: Final = {"memory": 4, "kill": 1, "start": 4}[WORKLOAD]
 MODEL: Final = b"x" * (300_000_000 if WORKLOAD in ("memory", "kill") else 1)
 PAGE_BYTES: Final = 4096
 
@@ -47,20 +47,17 @@ def new_pool() -> Any:
     return otp.ProcessPool(WORKERS, fork=POOL == "fork")
 
 
-def take_turn(pool: Any, operations: int) -> None:
+def take_turn(pool: Any) -> None:
     if WORKLOAD == "memory":
         readers: set[int] = set()
         while len(readers) < WORKERS:
             readers.update(pool.map(read_model, range(4 * WORKERS), 1))
-    elif WORKLOAD == "kill":
+    else:
         from otp import TaskFailed
 
         with suppress(TaskFailed):
             pool.apply(signal.raise_signal, (signal.SIGKILL,))
         pool.apply(read_model, (0,))
-    else:
-        results = pool.imap_unordered(add_one, range(operations))
-        assert sum(results) == operations * (operations + 1) // 2
 
 
 def main() -> None:
@@ -68,10 +65,10 @@ def main() -> None:
         assert pool.apply(add_up if WORKLOAD == "start" else add_one, (0,)) == 1
         print(0, flush=True)
 
-        for operations in map(int, sys.stdin):
+        for _ in sys.stdin:
             start = monotonic()
-            take_turn(pool, operations)
-            print((monotonic() - start) / operations, flush=True)
+            take_turn(pool)
+            print(monotonic() - start, flush=True)
 
 
 if __name__ == "__main__":

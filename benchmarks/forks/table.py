@@ -33,7 +33,6 @@ LINES: Final = {
     "memory": Line("four workers read a 300 MB global", "standard", 1.25, "PSS"),
     "kill": Line("`kill -9` to the next result, with that global", "script", 0.25),
     "start": Line("first result of a script with pandas", "script", 0.35),
-    "item": Line("an item of `imap_unordered`", "standard", 3),
 }
 
 Pairs = Mapping[str, tuple[Sample, Sample]]

@@ -27,6 +27,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "peers:application": "full",
     "peers:many": "full",
     "peers:durable": "full",
+    "peers:jobs": "full",
     "durable:etcd": "either",
     "deploys:web": "either",
     "upgrades": "either",
@@ -38,6 +39,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
     "recovery:singletons": "either",
     "sizes:plot": "either",
     "elections:nats": "full",
+    "elections:disk": "full",
     "web": "either",
     "votes:page": "either",
     "hall": "either",
@@ -51,6 +53,7 @@ STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
 SEPARATE: Final = (
     "cost",
     "peers:application",
+    "peers:jobs",
     "tasks:variables",
     "forks",
     "pools",
@@ -58,6 +61,7 @@ SEPARATE: Final = (
     "sizes:plot",
     "age",
     "upgrades",
+    "elections:disk",
 )
 """The tables of these steps name their own machine and load, so they can be renewed alone."""
 

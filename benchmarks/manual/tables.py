@@ -13,6 +13,8 @@ from benchmarks.cost.table import Cost, cost_table, mailroom_table, target_table
 from benchmarks.forks.table import Sample, forks_table
 from benchmarks.manual.steps import SEPARATE, STEPS, Run
 from benchmarks.peers import comparison
+from benchmarks.peers.job_comparison import job_tables
+from benchmarks.pools.table import pools_tables
 from benchmarks.recovery import table as recovery
 from benchmarks.report import Machine, Row, markdown, number, table
 from benchmarks.support.web_clients import Requests
@@ -59,7 +61,7 @@ ROW_TABLES: Final[dict[str, tuple[Sequence[str], Sequence[tuple[str, str, str]]]
         ("on_demand", "large replies", "replies of 1 MB"),
         ("on_demand", "memory of the relay", "memory of the relay"),
     ]),
-    "ballots": (("five copies", "ballot", "NATS"), [
+    "ballots": (("five copies in RAM", "ballot", "NATS"), [
         ("elections:nats", "one in flight", "one ballot at a time"),
         ("elections:nats", r"(\d+) in flight", "ballots, with {} in flight"),
     ]),
@@ -118,6 +120,9 @@ def separate_tables(run: Run) -> dict[str, str]:
     if output := run.outputs.get(step := "peers:application"):
         times = comparison.application_table(run.figure(step, "application_time"))
         blocks["application"] = f"{times}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get(step := "peers:jobs"):
+        blocks["jobs"] = f"{job_tables(output)}\n\n{_conditions_of(output)}"
+        blocks["job targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get(step := "cost"):
         costs = msgspec.convert(run.figure(step, "costs"), dict[str, Cost])
         blocks["cost"] = f"{cost_table(costs)}\n\n{_conditions_of(output)}"
@@ -132,8 +137,7 @@ def separate_tables(run: Run) -> dict[str, str]:
         blocks["forks"] = f"{forks_table(pairs)}\n\n{_conditions_of(output)}"
         blocks["fork targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get(step := "pools"):
-        rows = [run.row(step, f"pools: ({title}.*);", "{}") for title in ("create", "the same")]
-        times = _table(("CPU time, four workers", "`otp`", "`multiprocessing`"), rows)
+        times = pools_tables(run.figure(step, "pool_costs"))
         blocks["pools"] = f"{times}\n\n{_conditions_of(output)}"
         blocks["pool targets"] = table(row for row in run.rows(step) if row.target)
     if output := run.outputs.get(step := "all_workers"):
@@ -150,6 +154,13 @@ def separate_tables(run: Run) -> dict[str, str]:
         blocks["age"] = f"{growth}\n\n{_conditions_of(output)}"
     if output := run.outputs.get("upgrades"):
         blocks["upgrades"] = f"{_upgrades(run)}\n\n{_conditions_of(output)}"
+    if output := run.outputs.get(step := "elections:disk"):
+        rows = [
+            run.row(step, "disk: one in flight", "one ballot at a time"),
+            run.row(step, r"disk: (\d+) in flight", "ballots, with {} in flight"),
+        ]
+        times = _table(("five copies", "on disk (the default)", "in RAM"), rows)
+        blocks["ballots on disk"] = f"{times}\n\n{_conditions_of(output)}"
     return blocks
 
 

@@ -1,5 +1,7 @@
 """Actors beside Ray, xoscar and multiprocessing.managers; durable ones beside DBOS, Redis, SQLite.
 
+Background jobs run beside Huey, Celery and Dramatiq.
+
 Each system runs in a network namespace that has only loopback, which needs root. The peers are in
 benchmarks/peers/requirements.txt. Systems take turns, and a figure is the median of its turns.
 With --quick or --once, no peer runs.
@@ -31,6 +33,13 @@ from benchmarks.peers.comparison import (
     rows,
 )
 from benchmarks.peers.isolation import NotIsolated
+from benchmarks.peers.job_comparison import (
+    CELERY_DEFAULTS,
+    KILLED_QUEUES,
+    QUEUES,
+    job_rows,
+    rerun_text,
+)
 from benchmarks.peers.meters import Sample
 from benchmarks.peers.sandbox import Sandbox, sandbox
 from benchmarks.peers.workloads import expect
@@ -39,6 +48,7 @@ from benchmarks.report import Results, not_installed, note, repeats, run
 TURNS: Final = 5
 STARTS: Final = 3
 COLD_CALLS: Final = 3
+JOB_TURNS: Final = 3
 LOAD_S: Final = 0.5
 APPLICATION_PACKAGES: Final = ("scikit-learn", "psycopg")
 APPLICATION_PROGRAMS: Final = ("initdb", "pg_ctl")
@@ -173,6 +183,33 @@ def measure_durable(quick: bool) -> Results:
     return part.results()
 
 
+def measure_jobs(quick: bool) -> Results:
+    """One system at a time: while it waited for its turn, a peer would poll ever more slowly."""
+    part = Part("jobs", KILLED_QUEUES, quick)
+    for system, module in part.modules.items():
+        # Each kill is the first in its program, so it meets no backoff.
+        for start in range(repeats(STARTS)):
+            with on_disk() as folder, sandbox(module, folder) as box:
+                if start == 0 and system in QUEUES:
+                    box.measure("many_submitters")  # warms up, and opens all connections
+                    turns = ("many_submitters", "one_submitter") * repeats(JOB_TURNS)
+                    for workload in (*turns, "delay", "busy"):
+                        part.add(workload, system, box.measure(workload))
+                rerun = box.measure("rerun")
+            part.add("rerun", system, rerun)
+            if "time" not in rerun:
+                break  # another try would only wait as long again
+
+    figures: dict[str, Any] = {**part.results()[0]}
+    figures.pop(f"version_of_{CELERY_DEFAULTS}", None)
+    if any(KILLED_QUEUES[system].program for system in part.modules):
+        printed = subprocess.check_output(["redis-server", "--version"], text=True)
+        figures["version_of_Redis"] = printed.partition(" v=")[2].split()[0]
+    for system in part.modules:
+        note(f"The rerun after a kill in {system}: {rerun_text(figures, system)}.")
+    return figures, job_rows(figures)
+
+
 PARTS: Final = {
     "calls": measure_calls,
     "arrays": measure_arrays,
@@ -180,6 +217,7 @@ PARTS: Final = {
     "application": measure_application,
     "many": measure_many,
     "durable": measure_durable,
+    "jobs": measure_jobs,
 }
 
 

@@ -1,1 +1,1 @@
-"""What our pools cost beside the standard ones: to create them, and for each call."""
+"""What whole programs with our pools cost, beside the standard pools and other libraries."""

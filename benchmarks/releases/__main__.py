@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 import otp
-from benchmarks.deploys import CALM_S, COMMAND_S_MAX, ROOT, during, gunicorn
+from benchmarks.deploys import CALM_S, COMMAND_S_MAX, during, gunicorn
 from benchmarks.releases.shop import ACTOR, POOL, Shop, Version, processes, running
 from benchmarks.report import (
     Results,
@@ -153,7 +153,7 @@ def memory(_quick: bool) -> Results:
 
 def against_earlier(question: str, ms: dict[str, float]) -> Row:
     if "earlier" not in ms:
-        note(f"Skipped: two floors need the commit {WITHOUT_RELEASES[:8]} in the history of git.")
+        note(f"Skipped: a floor needs the commit {WITHOUT_RELEASES[:8]} in the history of git.")
         return Row(question, "ms", ms["today"])
     question += "; floor: otp without releases"
     return at_most_times(question, "ms", ms["today"], ms["earlier"], TARGET_UNUSED_RATIO)
@@ -162,11 +162,8 @@ def against_earlier(question: str, ms: dict[str, float]) -> Row:
 def restart(quick: bool) -> Results:
     """The CPU time of all processes of a node for one crash. The nodes take turns."""
     kills = KILLS * (repeats(ROUNDS_QUICK) if quick else ROUNDS)
-    with packages(WITHOUT_RELEASES) as found, contextlib.ExitStack() as stack:
-        shops = {
-            name: stack.enter_context(running(ACTOR, package=package))
-            for name, package in {**found, "deployed": ROOT}.items()
-        }
+    with contextlib.ExitStack() as stack:
+        shops = {name: stack.enter_context(running(ACTOR)) for name in ("today", "deployed")}
         shops["deployed"].deploy()
         nodes = {name: stack.enter_context(shop.connect()) for name, shop in shops.items()}
 
@@ -183,7 +180,6 @@ def restart(quick: bool) -> Results:
     question = "CPU time of a crash restart after a deploy; floor: before it"
     return {"restart_cpu_ms": ms}, [
         at_most_times(question, "ms", ms["deployed"], ms["today"], TARGET_DEPLOYED_RATIO),
-        against_earlier("CPU time of a crash restart before a deploy", ms),
     ]
 
 

@@ -36,12 +36,12 @@ class Version(otp.Request[int], frozen=True, tag="version"):
 
 
 class Shop:
-    """Runs with the `otp` in the folder `package`. Only with `has_link` does it set `release`."""
+    """A project that is deployed again and again. Only with `has_link` does it set `release`."""
 
-    def __init__(self, folder: Path, package: Path, import_s: float, has_link: bool) -> None:
+    def __init__(self, folder: Path, import_s: float, has_link: bool) -> None:
         self.folder = folder
         self.run_dir = str(folder / "run")
-        self._env = {**os.environ, "PYTHONPATH": str(package)}
+        self._env = {**os.environ, "PYTHONPATH": str(ROOT)}
         self._import_s = import_s
         self._has_link = has_link
         self._version = 0
@@ -73,12 +73,10 @@ class Shop:
 
 
 @contextlib.contextmanager
-def running(
-    *children: object, package: Path = ROOT, import_s: float = 0, has_link: bool = False
-) -> Iterator[Shop]:
+def running(*children: object, import_s: float = 0, has_link: bool = False) -> Iterator[Shop]:
     """Starts these children with `otp run`."""
     with tempfile.TemporaryDirectory(prefix="bench") as folder:
-        shop = Shop(Path(folder), package, import_s, has_link)
+        shop = Shop(Path(folder), import_s, has_link)
         first = shop.next_version()
         tree = {"id": "shop", "max_restarts": 100_000, "update": {"stable_for": 0.2}}
         options = {"run_dir": shop.run_dir}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import multiprocessing
+import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from functools import cache
@@ -16,7 +17,7 @@ import msgspec
 import psutil
 
 from ballot.client import Elections, new_id
-from ballot.cluster.embedded import Cluster
+from ballot.cluster.embedded import RAM, Cluster
 from ballot.cluster.topology import embedded_members, place
 from ballot.election.messages import (
     Ballot,
@@ -41,8 +42,16 @@ BUSY_ELECTIONS, BUSY_CLIENTS = 8, 4
 """The elections of `busy_elections`, and the clients of each."""
 
 
+IN_RAM: Final = RAM / f"ballot-{os.getuid()}"
+
+
 def new_cluster(**options: Any) -> Cluster:
-    """A cluster on the first free ports. The options are those of `Cluster`."""
+    """A cluster on the first free ports. The options are those of `Cluster`.
+
+    Its copies are in RAM, so that figures do not depend on the disk. With `kept_dir` and
+    `data_dir=None`, they are on the disk, as users have them by default.
+    """
+    options = {"data_dir": IN_RAM, **options}
     return Cluster(base_port=BASE_PORT, other_ports=True, free_bytes_min=FREE_BYTES_MIN, **options)
 
 

@@ -53,7 +53,15 @@ VALUES: Final[tuple[type[msgspec.Struct], ...]] = (
 PRIVATE_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     m.ElectionCommand: ("seen", "reason", "lasting"),
     m.AddVoters: ("shares",),
-    m.Definition: ("secrecy", "paper", "officers", "holders", "small_box", "paper_totals"),
+    m.Definition: (
+        "secrecy",
+        "paper",
+        "officers",
+        "holders",
+        "small_box",
+        "paper_totals",
+        "edition",
+    ),
     m.ElectionEvent: ("payload_hash",),
     projections.Figures: ("missing_codes", "candidates", "slips", "slips_counted", "tie_decisions"),
 }

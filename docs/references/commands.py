@@ -144,6 +144,8 @@ def _values(action: argparse.Action) -> str:
     """Returns the placeholder, with brackets if it is optional and dots if it can be repeated."""
     forms: dict[object, str] = {0: "", "?": "[{}]", "*": "[{} ...]", "+": "{} ..."}
     forms |= {argparse.REMAINDER: "{} ...", argparse.PARSER: "{} ..."}
+    if not action.required:
+        forms[argparse.PARSER] = "[{} ...]"
     return forms.get(action.nargs, "{}").format(_placeholder(action))
 
 

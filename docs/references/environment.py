@@ -43,15 +43,16 @@ BALLOT: Final[Tables] = {
         f"sleeping elections. The default is {CHECK_SECONDS:g}.",
         "BALLOT_TIMEOUT_FACTOR": "Multiplies the [timeouts](timeouts.md) of nodes, sites and "
         "commands, for round trips above 300 ms. From 1 to 10; the default is 1.",
-        "BALLOT_JOURNAL": "`off` disables the journal, which saves the node's copies to disk. "
-        "Without it, an election is lost for good if all of its copies in RAM are lost, as in a "
-        "power cut. The default is `on`.",
+        "BALLOT_JOURNAL": "`off` disables the journal, from which a node repairs its copies. "
+        "Without it, an election is lost for good if all of its copies are lost. The default is "
+        "`on`.",
     },
     "standard": {
         "TZ": "The default time zone for new votes. Without it, the machine's time zone is used.",
         "XDG_STATE_HOME": "`ballot cluster` and `ballot demo` keep their files in the folder "
         "`ballot` below this one, and other commands look there for a running cluster or server. "
-        "The default is `~/.local/state`.",
+        "`ballot serve` keeps the working keys of secret votes there, and saves the path as "
+        "`key_dir`. The default is `~/.local/state`.",
         "USER": "The name that commands such as `ballot open` record as their actor in the log.",
         "DISPLAY WAYLAND_DISPLAY BROWSER": "Commands that can open a page in your browser do so "
         "only if one of these is set.",
@@ -72,7 +73,8 @@ OTP: Final[Tables] = {
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
         "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
-        "a script's variables, and turns off the check of shared objects.",
+        "a script's variables, and turns off the checks of shared objects and of variables that "
+        "differ.",
     },
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",

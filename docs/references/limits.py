@@ -108,8 +108,8 @@ BALLOT: Final[Mapping[str, str]] = {
             {ballot.cluster.topology:EMBEDDED_MAX}
         new elections | {ballot.cluster.manager:CREATIONS_PER_SECOND_MAX} per second on each node
         requests that a node queues for one election | {ballot.cluster.manager:WAITING_MAX}
-        the log of one election | {otp.copies.store:MAP_BYTES_MAX bytes}, or the free space in
-            `memory_dir` if that is less
+        the log of one election | {otp.copies.store:MAP_BYTES_MAX bytes}, or the free space for
+            its copies if that is less
         free space needed to create an election | at least {otp.copies.store:FREE_BYTES_MIN bytes}
         free space needed for the first start of `ballot serve`
             | at least {ballot.server.folder:FREE_BYTES_MIN bytes}
@@ -122,6 +122,7 @@ BALLOT: Final[Mapping[str, str]] = {
             after it closes
         the keys of a secret vote | until the vote is final or void, and at most
             {ballot.web.secret.opener:KEPT_SECONDS seconds} after it closes
+        a single server's working key for a secret vote | until the envelopes have been opened
         an officer's session | {ballot.office.sessions:SESSION_MS ms}, or until they sign out
         the log of an election that has moved to other nodes, in a node's journal
             | {ballot.actors.journal_file:KEEP_SECONDS seconds}

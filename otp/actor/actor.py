@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar, NoReturn, cast
 
 from otp.actor.host import ActorServer
-from otp.core.handler_warnings import warn_of_missing_handler
+from otp.core.encoding.handler_warnings import warn_of_missing_handler
 from otp.core.messages import Reason
 from otp.worker.methods import Hints, Method, functions_of, hints_of, is_async, methods_of
 
@@ -52,6 +52,7 @@ class Actor:
       `async def` is cancelled, and the process of a plain `def` is killed.
     - `refuses`: the exceptions that are passed to the caller, all by default. Any other exception
       crashes the actor.
+    - `kill_on_cancel`: if True, cancelling a running deferred call kills the process.
     - `stream_timeout`: the seconds after which an unread stream is closed, 60 by default.
     - `idle_timeout`: the idle seconds after which `on_message` receives an `otp.Timeout`.
     - `trap_exit`: if True, the exit of a linked process arrives as `otp.Exit` in `on_message`.
@@ -75,6 +76,9 @@ class Actor:
     def` is cancelled and its caller gets CallTimeout. The process is killed if the method is a
     plain `def`, or an `async def` that is still running a second later. Its callers then get
     ServerDown."""
+    kill_on_cancel: ClassVar[bool] = False
+    """If True, the process is killed and restarted when a durable actor cancels the deferred call
+    that it runs. That stops C code, and counts as no crash. It needs a `concurrency` of 1."""
     stream_timeout: float = 60.0
     """The number of seconds after which an unread stream is closed."""
     idle_timeout: float | None = None

@@ -157,7 +157,7 @@ def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: 
     arrives after the items before it. A batch leaves at about 256 KiB or after about 2 ms, even if
     the generator blocks, unless C code holds the GIL. A generator that needs longer for each item
     sends it at once. It runs only one item ahead if it blocks instead of awaiting, or if the actor
-    restricts `refuses`. If the reader or the actor runs 0.3.0, nothing is prefetched.
+    restricts `refuses`.
 
     Other calls run between batches. A generator that waits for its next item counts towards
     `concurrency`, even if nobody is reading. After `break`, an async generator is cancelled at its

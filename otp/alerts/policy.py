@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal, NamedTuple
 
-from otp.core.states import STATES
+from otp.core.status.states import STATES
 
 NO_ANSWER: Final = "the node: no answer"
 """The key of a check that has failed, and so says nothing about other problems."""

@@ -18,9 +18,8 @@ from otp.alerts import channels
 from otp.alerts.policy import DOWN, NO_ANSWER, Policy
 from otp.client.control import view
 from otp.client.control.status import Status, status
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.node_files import run_marker
-from otp.core.paths import is_in_any
 from otp.core.phrases import GAVE_UP
 from otp.core.protocol.alert_tasks import (
     FAILED_ALERT,
@@ -31,8 +30,9 @@ from otp.core.protocol.alert_tasks import (
     missing_command,
 )
 from otp.core.protocol.frames import NodeConfig
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import AlertResult, AlertRound
-from otp.core.states import recycle_advice
+from otp.core.status.states import recycle_advice
 from otp.core.system.descriptors import is_readable, wait_for
 from otp.core.system.linux import become_subreaper, set_process_name
 from otp.core.text import one_line

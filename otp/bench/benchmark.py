@@ -18,7 +18,7 @@ from otp.bench.plan import make_plan, short, stable_for
 from otp.bench.private_node import TICK_SECONDS, PrivateNode
 from otp.bench.recovery import Recovery
 from otp.bench.results import BenchResult, Kill
-from otp.client.run_dir import runs_home
+from otp.client.nodes.run_dir import runs_home
 from otp.client.start import STOP_SECONDS_MAX
 from otp.core.errors import Disconnected, OtpError, StartError
 from otp.core.requests import NodeInfo, ProcessInfo

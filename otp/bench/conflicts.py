@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from otp.bench.plan import Plan, short
-from otp.client.run_dir import is_running
+from otp.client.nodes.run_dir import is_running
 from otp.core import text
 from otp.core.tree import WireChild, WireSupervisor
 from otp.durable.folder import LOCK_FILE

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 import msgspec
 
 from otp.bench.plan import Plan, parent_of, short
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.tree import WireChild, WireSupervisor
-from otp.supervisor.strategy import STRATEGIES, retry_backoff
+from otp.supervisor.restart_rules import STRATEGIES, retry_backoff
 
 MARGIN_SECONDS = 0.05
 """Added to each wait, since a supervisor reads another clock, at a slightly different moment."""

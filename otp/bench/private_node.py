@@ -20,8 +20,8 @@ from otp.bench.plan import Plan, short
 from otp.client import start
 from otp.client.client import Channel
 from otp.client.control.node_code import searching
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.node_files import run_marker
 from otp.core.system import linux, notify
 from otp.core.system.descriptors import is_readable

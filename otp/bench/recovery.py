@@ -23,7 +23,7 @@ from otp.core.reports import (
     report_text,
 )
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_name, state_of
+from otp.core.status.states import state_name, state_of
 from otp.core.tree import WireChild
 
 CRASHES_MAX = 20
@@ -115,7 +115,8 @@ class Recovery:
         rows = [row for row in rows if row.path in self._places]
         new = (row.started for row in rows if row.pid and row.started >= self._since)
         self._spawned_at = min((self._spawned_at, *new))
-        late = [row for row in rows if state_name(row) in _ON_THE_WAY]
+        # A migration beside running siblings has the status "running", but is part of the recovery.
+        late = [row for row in rows if state_name(row) in _ON_THE_WAY or _is_migrating(row)]
         if late:
             row = next((row for row in late if not row.waits), late[0])
             self._late = f"{short(row.path)} is {state_of(row).text}"
@@ -157,3 +158,7 @@ class Recovery:
 
     def _is_process(self, path: str) -> bool:
         return path in self._places and isinstance(self._places[path].spec, WireChild)
+
+
+def _is_migrating(row: ProcessInfo) -> bool:
+    return row.status == "running" and row.state in _ON_THE_WAY

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
+from otp.core.text import aligned
+
 KILLS, KILLS_MAX = 5, 1_000
 """The default and the limit for the kills of each child."""
 SETTLE_SECONDS = 0.5
@@ -93,10 +95,8 @@ class BenchResult(msgspec.Struct, frozen=True):
 
     def _table(self) -> Iterator[str]:
         rows = table_cells(self)
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        for path, *cells, remark in rows if self.children else ():
-            right = (cell.rjust(width) for cell, width in zip(cells, widths[1:], strict=False))
-            yield "   ".join((path.ljust(widths[0]), *right, remark)).rstrip()
+        if self.children:
+            yield from aligned(rows, right=range(1, len(rows[0]) - 1), gap="   ")
 
     def _notes(self) -> Iterator[str]:
         for path, child in self.children.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from otp.cli.command import FAILURE, OK, Command, ask, complain, node_arguments, print_answer, prose
-from otp.core.errors import OtpError, Undecodable
+from otp.core.errors import OtpError
 from otp.core.requests import GetConditions, SendTestAlert
 
 TEST_SECONDS_MAX = 300.0
@@ -18,11 +18,8 @@ _LINES = {
 
 
 def _test_alert(arguments: argparse.Namespace) -> int:
-    try:
-        ask(arguments, GetConditions())  # a frozen node must not cost the long timeout
-        result = ask(arguments, SendTestAlert(), timeout=TEST_SECONDS_MAX)
-    except Undecodable:
-        raise OtpError("this node is too old for `alerts`; restart it") from None
+    ask(arguments, GetConditions())  # a frozen node must not cost the long timeout
+    result = ask(arguments, SendTestAlert(), timeout=TEST_SECONDS_MAX)
     if result is None:
         raise OtpError("this node has no `alerts`; add them under `node:`, and restart it")
     channels = {"command": result.command, "ping": result.ping}

@@ -39,12 +39,12 @@ from otp.client.control.durable import has_keys
 from otp.client.control.node_code import ReleaseModules
 from otp.client.control.selection import Selection, find
 from otp.client.node import Node
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.core import codec
 from otp.core.errors import CallTimeout, NoProcess, OtpError, SomeFailed, Undecodable
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
-from otp.core.text import format_value
+from otp.core.text import format_value, json_for_terminal
 from otp.values.printable import without_marks
 from otp.worker.handles import CALL_SECONDS, HandleOwner
 from otp.worker.methods import END, TYPE_ARGUMENT, Stream
@@ -125,7 +125,7 @@ def _call(arguments: argparse.Namespace) -> int:
         request = parse_request(words)
     except ValueError as error:
         raise UsageError(str(error)) from None
-    arguments.run_dir = run_dir(arguments)
+    arguments.run_dir = _near_node(arguments)
     is_key = arguments.path.startswith("via:")  # it may have any characters
     if arguments.path.endswith("@*") and not (arguments.all or is_key):
         raise OtpError(f"{arguments.path} means every node; add --all")
@@ -141,8 +141,15 @@ def _call(arguments: argparse.Namespace) -> int:
     return OK
 
 
+def _near_node(arguments: argparse.Namespace) -> str:
+    """Returns the run directory, or raises WrongVersion. An old mailroom refuses nobody."""
+    with connection_to(run_dir(arguments)) as control:
+        return control.run_dir
+
+
 def _print_reply(reply: Any) -> None:
-    print_lines(msgspec.json.encode(without_marks(reply), enc_hook=repr).decode())
+    text = msgspec.json.encode(without_marks(reply), enc_hook=repr).decode()
+    print_lines(json_for_terminal(text) if is_terminal(sys.stdout) else text)
 
 
 def _call_all(client: Client, arguments: argparse.Namespace, request: Any) -> int:
@@ -297,7 +304,7 @@ def _shell(arguments: argparse.Namespace) -> None:
         raise UsageError("--json requires -c EXPRESSION")
     if os.getcwd() not in sys.path:
         sys.path.insert(0, os.getcwd())
-    with closing(Node(run_dir(arguments))) as node, closing(ReleaseModules(node.run_dir)):
+    with closing(Node(_near_node(arguments))) as node, closing(ReleaseModules(node.run_dir)):
         names: dict[str, Any] = {
             "otp": otp,
             "node": node,
@@ -368,6 +375,7 @@ def _shell_arguments(parser: argparse.ArgumentParser) -> None:
 CALL = Command(
     arguments=(_call_arguments, node_arguments),
     run=_call,
+    access="message",
     json="has no effect: the reply is always printed as JSON on one line",
     examples="""\
 examples:

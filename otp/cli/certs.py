@@ -8,6 +8,7 @@ from pathlib import Path
 
 from otp.cli.command import Command, UsageError, complain, print_answer
 from otp.core.errors import OtpError
+from otp.core.imports.late_imports import InstallationChanged
 from otp.core.system import extras
 from otp.spec import rules
 from otp.telemetry.certificates import expiry_text
@@ -68,6 +69,8 @@ def _run(arguments: argparse.Namespace) -> None:
         raise UsageError(f"--days {arguments.days} is out of range; use 1 to {DAYS_MAX}")
     try:
         from otp.cli.certificates import AUTHORITY, AUTHORITY_DAYS, authority_ends, make, renew
+    except InstallationChanged:
+        raise
     except ImportError as error:
         if isinstance(error, ModuleNotFoundError) and error.name == "cryptography":
             remedy = f"install the extra `certs`: {extras.install_command('certs')}"

@@ -25,11 +25,11 @@ from otp.client.control.limits import (
     WAIT_SECONDS,
 )
 from otp.core.errors import OtpError
-from otp.core.text import did_you_mean, parse_duration
+from otp.core.text import did_you_mean, json_for_terminal, parse_duration
 
 if TYPE_CHECKING:
-    from otp.client.control.own_releases import Access
-    from otp.client.control_connection import ControlConnection
+    from otp.client.finding import Access
+    from otp.client.nodes.control_connection import ControlConnection
     from otp.core.requests import UpdateInfo
 
     DeclaredAccess = Access | Callable[[argparse.Namespace], Access]
@@ -39,6 +39,8 @@ OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
 DOWN = 3
 """The exit code of `otp status`, as of other supervisors, if something does not run."""
 UNCHANGED = "nothing was changed"
+_COMPARE_VERSIONS = ("status", "deploy", "upgrade")
+"""These commands have their own words for a newer node."""
 PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
 
 
@@ -67,6 +69,8 @@ class Attempt(msgspec.Struct):
     update: UpdateInfo | None = None
     outcome: str = ""
     notes: Sequence[str] = ()
+    quoted: list[list[str]] = []
+    """The outputs of programs that the terminal shows already."""
 
     def record(self, path: str, cause: str, began: float, *remedies: str) -> None:
         """Records that a child at or below `path` has failed since then, outside of an update."""
@@ -83,7 +87,7 @@ class Attempt(msgspec.Struct):
         try:
             yield
         except OtpError as error:
-            from otp.client.run_dir import exit_text
+            from otp.client.nodes.run_dir import exit_text
 
             if exit_text(self.run_dir):
                 self.record(path, str(error), began)
@@ -172,7 +176,7 @@ def print_json(value: Any) -> None:
         import json
 
         text = "".join(c if c.isascii() else json.dumps(c)[1:-1] for c in text)
-    print_lines(text)
+    print_lines(json_for_terminal(text) if is_terminal(sys.stdout) else text)
 
 
 def print_answer(arguments: argparse.Namespace, value: Any, *lines: str) -> None:
@@ -212,10 +216,7 @@ def tree_lines(stream: TextIO | None = None) -> Sequence[str]:
 def node_arguments(parser: argparse.ArgumentParser) -> None:
     """Adds --name and --run-dir, which choose a node."""
     which = parser.add_mutually_exclusive_group()
-    text = (
-        "name of the node, if more than one is running (default: OTP_NODE, or the current "
-        "project's node)"
-    )
+    text = "name of the node (default: OTP_NODE, or else the node of this folder)"
     which.add_argument("--name", help=text)
     which.add_argument(
         "--run-dir", metavar="DIR", help="select the node by its run directory instead of its name"
@@ -227,51 +228,58 @@ def run_dir(arguments: argparse.Namespace, *, exited: bool = False) -> str:
     from otp.client.finding import find_run_dir, require_not_exited
 
     file = getattr(arguments, "file", None) or ""
-    name = getattr(arguments, "name", None) or getattr(arguments, "name_from_file", None)
+    name = getattr(arguments, "name", None)
     notes: list[str] = []
-    folder: str = arguments.run_dir or find_run_dir(name, file, notes.append)
+    access = access_of(arguments)
+    folder: str = arguments.run_dir or find_run_dir(name, file, access, notes.append)
 
     # Shell completion has no `command`. A command may look for its node several times, and finds
     # another one if its own has stopped meanwhile.
-    if "command" in arguments and getattr(arguments, "checked_run_dir", None) != folder:
-        if arguments.command in ("diff", "reload") and os.path.exists(file):
-            notes = []  # `check_project` names the node and its folder
-        if note := check_access(arguments, folder, _access(arguments)):
-            notes = [note]
-        arguments.checked_run_dir = folder
-        add_notes(arguments, *notes)
+    if "command" in arguments and getattr(arguments, "noted_run_dir", None) != folder:
+        arguments.noted_run_dir = folder
+        add_notes(arguments, *notes, *_version_notes(arguments.command, folder))
 
     if not exited:
         require_not_exited(folder, name)
     return folder
 
 
-def _access(arguments: argparse.Namespace) -> Access:
-    declared: DeclaredAccess = getattr(arguments, "access", "change")
+def _version_notes(command: str, folder: str) -> list[str]:
+    """Returns a note if the node is newer than this command, but near enough to talk to."""
+    from otp.core.node_files import run_marker
+    from otp.core.protocol.versions import OTP_VERSION, is_older, may_talk
+
+    mark = run_marker.read(folder)
+    if mark is None or mark.exited_at or command in _COMPARE_VERSIONS:
+        return []
+    if is_older(OTP_VERSION, mark.otp_version) and may_talk(OTP_VERSION, mark.otp_version):
+        text = f"the node runs otp {mark.otp_version}, but this command is {OTP_VERSION}"
+        return [f"note: {text}; use the node's otp"]
+    return []
+
+
+def access_of(arguments: argparse.Namespace) -> Access:
+    """What this command does to its node. Shell completion declares nothing, and only reads."""
+    declared: DeclaredAccess = getattr(arguments, "access", "read")
     return declared(arguments) if callable(declared) else declared
 
 
 def is_guessed(arguments: argparse.Namespace) -> bool:
-    """Whether the user has not said which node they mean. A name in the tree file is no choice."""
-    if arguments.run_dir or arguments.name:
-        return False
-    inherited = os.environ.get("OTP_NODE")
-    return not inherited or getattr(arguments, "name_from_file", None) not in (None, inherited)
+    """Whether the user has not said which node they mean."""
+    return not (arguments.run_dir or arguments.name or os.environ.get("OTP_NODE"))
 
 
-def check_access(arguments: argparse.Namespace, folder: str, access: Access) -> str:
-    """Applies `check_node` to this run directory, unless the user has chosen it. Returns a note."""
-    if not is_guessed(arguments):
-        return ""
-    from otp.client.control.own_releases import check_node, project_file
+def require_changeable(arguments: argparse.Namespace, folder: str) -> None:
+    """Raises OtpError unless a command that has begun by reading this node may also change it."""
+    from otp.client.finding import WrongNode, find_run_dir
 
-    files = getattr(arguments, "file", None) or "", project_file(folder)
-    return check_node(folder, access, files, release=getattr(arguments, "folder", None) or "")
+    if is_guessed(arguments) and find_run_dir(None, "", "change") != folder:
+        raise WrongNode("this folder has another node")
 
 
 def connection_to(folder: str) -> closing[ControlConnection]:
     """A connection to the node with this run directory, for `with`. Raises NotRunning."""
-    from otp.client.control_connection import ControlConnection
+    from otp.client.nodes.control_connection import ControlConnection
 
     return closing(ControlConnection.of(folder))
 

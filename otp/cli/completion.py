@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from otp.cli import main
 from otp.cli.command import Command, Parser, ask, print_answer, print_lines
 from otp.core.errors import OtpError
-from otp.core.paths import is_below
+from otp.core.protocol.paths import is_below
 from otp.core.requests import NodeInfo, ProcessInfo
 
 NODE_SECONDS_MAX = 1.0
@@ -121,7 +121,7 @@ def _values(
             found = _paths_in_file()
         yield from ((path, "") for path in found)
     elif argument.dest == "name" and name != "run":
-        from otp.client.run_dir import running
+        from otp.client.nodes.run_dir import running
 
         yield from ((node.name, "") for node in running())
 

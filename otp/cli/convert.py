@@ -17,6 +17,7 @@ from otp.cli.importers.procfile import from_procfile
 from otp.cli.importers.supervisord import Source, from_supervisord, included, parse
 from otp.cli.run import AnyVariable
 from otp.core.errors import OtpError, SpecError
+from otp.core.text import shell_word
 from otp.spec import environment
 from otp.spec.loader import loads
 from otp.spec.yaml_nodes import FILE_BYTES_MAX
@@ -131,7 +132,8 @@ def _warn_of_shared_id(imported: Imported) -> None:
     if any(child.fields["id"] == name and not child.commented_out for child in children):
         imported.warn(
             name,
-            f"is the id of both the root and a child, so `otp restart {name}` restarts everything; "
+            f"is the id of both the root and a child, so `otp restart {shell_word(name)}` "
+            "restarts everything; "
             f"call the child {name}/{name}, or change the root's `id`",
         )
 

@@ -1,11 +1,16 @@
-"""`otp exec`: runs a command with the variables, the folder, the user and the limits of a child."""
+"""`otp exec`: runs a command with the variables, the folder, the user and the limits of a child.
+
+Without a command, it runs the child's own program, which also gets the child's socket.
+"""
 
 from __future__ import annotations
 
 import argparse
 import errno
 import os
+import shlex
 import signal
+import sys
 from collections.abc import Sequence
 
 import msgspec
@@ -22,23 +27,42 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.cli.run import enter_project, name_of, tree_of
+from otp.cli.updates import node_options
+from otp.client.control import previous_release
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.node_code import node_environment
 from otp.client.control.selection import declared_entries
+from otp.client.nodes.run_dir import exit_text
 from otp.client.projects import project
-from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.imports.importer import restore_python_path
+from otp.core.protocol.paths import is_in_any, is_within
+from otp.core.protocol.release import CodeError
 from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.system import executables, inheritance, notify
-from otp.core.system.linux import set_parent_death_signal
+from otp.core.system.linux import set_parent_death_signal, stop_interval_timers
 from otp.core.system.safe_paths import ROOT
-from otp.core.tree import ProcessLimits, WireChild, WireSupervisor, walk
+from otp.core.tree import (
+    SOCKET_MARK,
+    ProcessLimits,
+    WireChild,
+    WireSupervisor,
+    names_descriptor,
+    walk,
+)
 from otp.spec import encode, environment
 from otp.spec.diff import spec_at
 from otp.spec.paths import DECLARED, no_child, select_one
 from otp.spec.replicas import expanded, is_replica_group, member_of
+from otp.supervisor.sockets import HeldSockets, ListenError
 from otp.supervisor.started_with import for_start
-from otp.zygote.child import EXIT_NOT_EXECUTED, LimitError, apply_limits
+from otp.zygote.child import (
+    EXIT_NOT_EXECUTED,
+    LISTEN_VARIABLES,
+    SOCKET_FD,
+    LimitError,
+    apply_limits,
+)
 
 EXIT_NOT_EXECUTABLE = 126
 """The exit code if the command exists but cannot run, as in a shell."""
@@ -57,18 +81,35 @@ class _Node(msgspec.Struct, frozen=True):
 
 
 def _exec(arguments: argparse.Namespace) -> int:
-    words: list[str] = arguments.words[1:] if arguments.words[0] == "--" else arguments.words
+    words: list[str] = arguments.words or []
+    if words[:1] == ["--"]:
+        del words[0]
     folder = _running_node(arguments)
     node = _like_running(folder) if folder else _like_file(arguments)
-    child, problem = for_start(_child(node.tree, arguments.path, node.rows), node.name)
+    address, spec = _child(node.tree, arguments.path, node.rows)
+    is_own_program = not words
+    if is_own_program:
+        _require_stopped_program(arguments, node, address, spec)
+    child, problem = for_start(spec, node.name)
     if problem:
         complain(OK, f"otp exec: {problem}")
 
     # Before the user changes, since that decides whether the child's user is another one.
     variables = dict(inheritance.inherited(child) if node.can_withhold else os.environ)
     variables |= {name: os.environ[name] for name in TERMINAL_VARIABLES if name in os.environ}
+    listener = None
+    if is_own_program:
+        words = [*child.command]
+        variables = {name: variables[name] for name in variables if name not in LISTEN_VARIABLES}
+    if is_own_program and child.socket:
+        listener = _listen(child, address)  # also before, since port 80 needs root
+        if names_descriptor(words):
+            words = [word.replace(SOCKET_MARK, str(SOCKET_FD)) for word in words]
+        else:
+            variables |= {"LISTEN_FDS": "1", "LISTEN_PID": str(os.getpid())}
+
     if child.limits is not None:
-        _apply(replace(child.limits, stdin=""))
+        _apply(child.limits if is_own_program else replace(child.limits, stdin=""))
     if cwd := child.cwd or node.cwd:
         _change_folder(cwd)
         variables["PWD"] = cwd
@@ -76,6 +117,13 @@ def _exec(arguments: argparse.Namespace) -> int:
     variables.pop(notify.VARIABLE, None)
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these; the command must not
         signal.signal(number, signal.SIG_DFL)
+    stop_interval_timers()
+
+    if is_own_program:
+        print(f"+ {shlex.join(words)}", file=sys.stderr, flush=True)
+    if listener is not None:  # last, since this process may have been using that number
+        os.dup2(listener, SOCKET_FD)
+        os.set_inheritable(SOCKET_FD, True)
     try:
         encoded = {_encoded(name): _encoded(value) for name, value in variables.items()}
         os.execvpe(words[0], words, encoded)
@@ -85,6 +133,37 @@ def _exec(arguments: argparse.Namespace) -> int:
         code, why = executables.why_failed(error, words[0], variables.get("PATH", os.defpath))
         text = f"otp exec: cannot run {words[0]!r}: {why}"
         return complain(EXIT_NOT_EXECUTED if code == errno.ENOENT else EXIT_NOT_EXECUTABLE, text)
+
+
+def _require_stopped_program(
+    arguments: argparse.Namespace, node: _Node, address: str, spec: WireChild
+) -> None:
+    """Raises OtpError unless the child's own command can run here, without running twice."""
+    path = arguments.path
+    other = shlex.join(["otp", "exec", path, *node_options(arguments), "--", "COMMAND"])
+    if spec.kind != "program":
+        problem = f"{path} is a Python worker, which only runs inside a node"
+        raise OtpError(f"{problem}; for a command in its environment, use `{other}`")
+
+    singletons = [at for at, one, _ in walk(expanded(node.tree)) if one.singleton]
+    if is_in_any(address, singletons):
+        problem = f"{path} is a singleton, so only a node may run it"
+        raise OtpError(f"{problem}; for another command in its environment, use `{other}`")
+
+    for row in node.rows:
+        is_active = row.state != "undefined" or row.waits
+        if is_active and is_within(row.path, f"{node.tree.id}/{address}"):
+            stop = shlex.join(["otp", "stop", path, *node_options(arguments)])
+            state = "is running" if row.state == "running" else "is about to start"
+            raise OtpError(f"{path} {state}, and would run twice; use `{stop}` first")
+
+
+def _listen(child: WireChild, address: str) -> int:
+    """Opens the child's socket as the node would, and returns its descriptor."""
+    try:
+        return HeldSockets().acquire(child, address, in_use=False).detach()
+    except ListenError as error:
+        raise OtpError(error.strerror) from None
 
 
 def _encoded(text: str) -> bytes:
@@ -123,9 +202,12 @@ def _like_running(folder: str) -> _Node:
         if control.node_pid() != row.pid:
             text = f"node {row.path} runs in another container or PID namespace"
             raise OtpError(f"{text}; run `otp exec` there, for example with `docker exec`")
+        try:
+            variables, cwd = node_environment(control)
+        except CodeError as error:
+            raise OtpError(str(error)) from None
     try:
         process = psutil.Process(row.pid)
-        variables, cwd = process.environ(), process.cwd()
         uid, gid = process.uids().effective, process.gids().effective
     except psutil.Error as error:
         text = f"cannot read the environment of node {row.path}, pid {row.pid}"
@@ -137,11 +219,13 @@ def _like_running(folder: str) -> _Node:
     os.environ.clear()
     os.environ.update(variables)
     restore_python_path()
-    return _Node(row.path, declared.tree, declared.cwd or cwd, rows, declared.has_inherit_env)
+    return _Node(
+        row.path, declared.tree, declared.cwd or cwd, rows, previous_release.can_withhold(declared)
+    )
 
 
-def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> WireChild:
-    """Returns the child at a path, or the first of its replicas or shards."""
+def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> tuple[str, WireChild]:
+    """Returns the address for a path, and the child there, or its first replica or shard."""
     tree = expanded(tree)
     entries = declared_entries(tree, rows)
     try:
@@ -152,10 +236,10 @@ def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> Wire
         raise UsageError(no_child(path, entries))
     spec = next((spec for short, spec, _ in walk(tree) if short == found.short), tree)
     if isinstance(spec, WireChild):
-        return spec
+        return found.short, spec
     first = spec_at(spec, ("0",)) if spec.durable else next(iter(spec.children), member_of(spec))
     if isinstance(first, WireChild) and (spec.durable or spec.per_key or is_replica_group(spec)):
-        return first
+        return found.short, first
     example = f", such as {path.rstrip('/')}/{first.id}" if first else ""
     raise UsageError(f"{path} is a supervisor; specify one of its children{example}")
 
@@ -179,12 +263,13 @@ def _change_folder(folder: str) -> None:
 def _arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("path", metavar="PATH", help="path of a child, such as web, or worker/2 for a replica")
-    add(
+    words = add(
         "words",
         metavar="COMMAND",
         nargs=argparse.PARSER,
-        help="the command to run and its arguments, after --",
+        help="the command to run and its arguments, after -- (default: the child's own)",
     )
+    words.required = False
     add("--file", metavar="FILE", help=f"the file that defines the tree (default: {project.FILE})")
     add(
         "--tree",
@@ -200,6 +285,7 @@ EXEC = Command(
     json="has no effect: all output comes from COMMAND",
     examples="""\
 examples:
+  otp exec web                    the child's own program, here in your terminal
   otp exec web -- flask shell
   otp exec worker/2 -- env        the variables of one replica; `worker` means the first
   otp exec web -- sh -c 'psql "$DATABASE_URL"'
@@ -207,6 +293,9 @@ examples:
 
 The tree and environment come from the running node, or else from the file and this shell. The child
 need not be running, and COMMAND is not supervised.
+
+Without COMMAND, it prints the child's `command` and runs it, with its `socket` and `stdin` too. It
+refuses a child that is running, a singleton, and a Python worker.
 
 exit codes: the exit code of COMMAND; 126 COMMAND cannot be run; 127 COMMAND was not found. Before
 COMMAND starts: 1 failure; 2 invalid arguments or an error in the file""",

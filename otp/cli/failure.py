@@ -20,7 +20,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import groupby, islice
 from typing import TextIO
 
 from otp.cli.command import Attempt, connection_to, paint, prose, tree_lines
@@ -31,12 +31,14 @@ from otp.client.control.notes import stopped_conditions
 from otp.client.control.updates import for_node
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
-from otp.core.states import state_name
+from otp.core.status.states import state_name
 from otp.core.system.terminal import columns_of, width_of
-from otp.core.text import one_line
+from otp.core.text import one_line, shell_word, without_controls
 
 QUOTED_MAX = 13
 """So many rows with a program's lines leave room for the rest on a screen of 24 lines."""
+QUOTED_EARLY_MAX = 10
+"""The same while a command still waits, whose error may follow."""
 LINE_CHARS_MAX = 300
 INDENTED_MAX = 5
 """Of more indented lines in a row, the middle ones are left out."""
@@ -61,7 +63,7 @@ class Failure:
         self, stream: TextIO, node_options: Sequence[str] = (), quoted_max: int = QUOTED_MAX
     ) -> list[str]:
         """Returns the lines of the screen. `node_options` make `otp logs` reach the same node."""
-        logs = f"`otp logs {self.log}`"
+        logs = f"`otp logs {shell_word(self.log)}`"
         steps = [step for step in self.next if step != f"see {logs}"]
         if node_options:  # the command that the user has typed needs no change
             is_complete = (f"{node_options[0]} ", RETRY, "--offline")
@@ -103,17 +105,20 @@ def excerpt(output: Sequence[str], rows_max: int, columns: int) -> list[str]:
     def rows(lines: Sequence[str]) -> int:
         return rows_of([f"  | {line}" for line in lines], columns)
 
-    lines = [*map(_safe, output)]
-    if rows(lines) <= rows_max:
+    if len(output) <= rows_max and rows(lines := [*map(_safe, output)]) <= rows_max:
         return lines
 
-    shown = []
-    for is_indented, group in groupby(lines, lambda line: line.startswith(" ")):
-        run = [*group]
+    # From the end, since a program may have written a thousand lines, of which two are shown.
+    shown: list[str] = []
+    latest_first = map(_safe, reversed(output))
+    for is_indented, group in groupby(latest_first, lambda line: line.startswith(" ")):
+        run = [*islice(group, None if is_indented else rows_max)][::-1]
         if is_indented and len(run) > INDENTED_MAX:
             left_out = len(run) - INDENTED_MAX + 1
             run[1 : 1 + left_out] = [f"  [{left_out} more lines]"]
-        shown += run
+        shown = run + shown
+        if len(shown) >= rows_max:
+            break
 
     shown = shown[-rows_max:]
     while len(shown) > 1 and rows(shown) > rows_max:
@@ -132,7 +137,7 @@ def _safe(line: str) -> str:
     """Makes a program's line safe for a terminal. It keeps its indentation, but no colours."""
     last_drawn = line.rstrip().rpartition("\r")[2]  # a progress bar writes over itself
     plain = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", last_drawn).expandtabs(4)
-    printable = "".join(c if c.isprintable() else "?" for c in plain)
+    printable = without_controls(plain)
     return printable if len(printable) <= LINE_CHARS_MAX else f"{printable[:LINE_CHARS_MAX]}..."
 
 
@@ -141,6 +146,10 @@ def of_update(info: UpdateInfo, run_dir: str, retry: str, *, is_recent: bool = T
     failure = Failure([info.cause], state=[*info.outcome], next=[*info.remedies])
     failure.is_past = not is_recent
     if info.state != "failed":
+        return failure
+    if info.check_output is not None:
+        failure.output = [*info.check_output]
+        failure.next.insert(0, retry)
         return failure
 
     if info.child:
@@ -184,12 +193,14 @@ def show(arguments: argparse.Namespace, error: Exception | str, remedies: Sequen
         failure = Failure([*map(str, error.problems)], next=[retry])
     elif attempt.update is not None and attempt.update.cause:
         failure = of_update(attempt.update, attempt.run_dir, retry)
-    else:  # also the text of an older node, which is only wrapped
+    else:
         failure = Failure([str(error).removesuffix(f"; {attempt.outcome}")])
         has_advice = "`otp " in str(error) or (remedies and arguments.command == "upgrade")
         if attempt.outcome and arguments.command != "rollback" and not has_advice:
             failure.next.append(retry)
 
+    if failure.output in attempt.quoted:
+        failure.output = []
     failure.state += filter(None, [attempt.outcome])
     if remedies and attempt.update and attempt.update.deploy:  # a child is down, so act at once
         failure.next = [*remedies, *(step for step in failure.next if step != retry)]

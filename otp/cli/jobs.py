@@ -18,23 +18,18 @@ from otp.cli.command import (
 )
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.selection import find_all
-from otp.client.control.updates import OLDER_NODE
 from otp.client.control.view import span
-from otp.core.errors import OtpError, Undecodable
-from otp.core.jobs import JobInfo, JobsView
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import DismissFailure, GetJobs, NodeInfo, ProcessInfo
-from otp.core.states import has_failed_run, obstacle_to_runs
-from otp.core.text import one_line
+from otp.core.status.states import has_failed_run, obstacle_to_runs
+from otp.core.text import aligned, one_line
+from otp.core.views.jobs import JobInfo, JobsView
 
 HEADINGS = ("JOB", "LAST RUN", "TOOK", "NODE", "LAST SUCCESS", "NEXT RUN", "RESULT")
 
 
 def _jobs(arguments: argparse.Namespace) -> None:
-    try:
-        view = ask(arguments, GetJobs())
-    except Undecodable as error:
-        raise OtpError(f"the node does not record its jobs: {OLDER_NODE}") from error
+    view = ask(arguments, GetJobs())
     processes = ask(arguments, NodeInfo())
     if arguments.dismiss is not None:
         _dismiss(arguments, view, processes)
@@ -42,11 +37,8 @@ def _jobs(arguments: argparse.Namespace) -> None:
 
     jobs = view.jobs
     rows = [HEADINGS, *(_cells(job, processes) for job in jobs)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    heading, *lines = (
-        "  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows
-    )
-    lines.insert(0, paint()(heading, "bold") if jobs else "no jobs")
+    heading, *lines = aligned(rows)
+    lines.insert(0, paint()(heading, "bold") if jobs else "no scheduled or manual jobs")
     if is_terminal(sys.stdout):
         from otp.cli import tables
 
@@ -68,10 +60,7 @@ def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[Proc
         paths = sorted(path for path in failed if is_in_any(path, chosen))
 
     for path in paths:
-        try:
-            ask(arguments, DismissFailure(path.partition("/")[2]))
-        except Undecodable as error:
-            raise OtpError(f"--dismiss is not possible: {OLDER_NODE}") from error
+        ask(arguments, DismissFailure(path.partition("/")[2]))
     lines = [f"{path}: its failed run is dismissed" for path in paths]
     print_answer(arguments, {"dismissed": paths}, *prose(*lines or ["no failed run to dismiss"]))
 

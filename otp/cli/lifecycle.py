@@ -11,8 +11,10 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
+
+from msgspec.structs import replace
 
 from otp.cli.command import (
     PATH_HELP,
@@ -31,27 +33,44 @@ from otp.cli.command import (
     wait_arguments,
 )
 from otp.cli.retries import explaining_start, rows_below
+from otp.cli.signal_output import quote_errors
 from otp.cli.updates import new_code_argument, node_options, report_cancel
-from otp.cli.waiting import telling_terminal
+from otp.cli.waiting import quoting_failures, telling_terminal
 from otp.client.control.lifecycle import (
     Lifecycle,
     problem_with,
+    stop_distant_node,
     wait_until_stable,
 )
 from otp.client.control.selection import Selection
 from otp.client.control.start_check import retry_notes
 from otp.client.control.updates import for_node
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core import phrases
-from otp.core.errors import OtpError, SupervisorError
+from otp.core.errors import OtpError, SupervisorError, WrongVersion
 from otp.core.requests import (
     ChildNews,
 )
 
 
 def _stop(arguments: argparse.Namespace) -> None:
-    options = node_options(arguments)  # before the node is looked up
-    if arguments.keep and not arguments.paths:
+    if arguments.paths:
+        _stop_children(arguments)
+        return
+    if arguments.keep:
         raise UsageError("--keep requires a PATH: specify the child that should stay stopped")
+
+    try:
+        with _lifecycle(arguments) as lifecycle:
+            pid = lifecycle.stop_node()
+    except WrongVersion:
+        with closing(ControlConnection.of(arguments.run_dir, any_version=True)) as control:
+            pid = stop_distant_node(control, arguments.timeout)
+    print_answer(arguments, {"path": "", "state": "stopped", "pid": pid}, f"stopped, pid {pid}")
+
+
+def _stop_children(arguments: argparse.Namespace) -> None:
+    options = node_options(arguments)  # before the node is looked up
     with _lifecycle(arguments) as lifecycle:
         if arguments.keep and len(arguments.paths) == 1 and lifecycle.keep_absent(*arguments.paths):
             return
@@ -62,16 +81,11 @@ def _stop(arguments: argparse.Namespace) -> None:
                 complain(0, f"otp stop: {note}")
             elif note:
                 print_answer(arguments, None, *prose(note))
-        if not arguments.paths:
-            pid = lifecycle.stop_node()
-            answer = {"path": "", "state": "stopped", "pid": pid}
-            print_answer(arguments, answer, f"stopped, pid {pid}")
-        else:
-            add_notes(arguments, *(for_node(text, options) for text in lifecycle.held_up()))
+        add_notes(arguments, *(for_node(text, options) for text in lifecycle.held_up()))
 
 
 def _start(arguments: argparse.Namespace) -> None:
-    with _lifecycle(arguments) as lifecycle:
+    with _lifecycle(arguments) as lifecycle, _noting_edits(arguments, lifecycle):
         targets = lifecycle.find_all(arguments.paths)
         for target in targets:
             if missing := lifecycle.missing_for(target):
@@ -99,7 +113,10 @@ def _start_one(arguments: argparse.Namespace, lifecycle: Lifecycle, target: Sele
 def _restart(arguments: argparse.Namespace) -> None:
     if problem := problem_with(arguments.paths, rolling=arguments.rolling, pause=arguments.pause):
         raise UsageError(problem)
-    with _lifecycle(arguments, new_code=arguments.new_code) as lifecycle:
+    with (
+        _lifecycle(arguments, new_code=arguments.new_code) as lifecycle,
+        _noting_edits(arguments, lifecycle),
+    ):
         try:
             targets = lifecycle.restart_paths(
                 arguments.paths,
@@ -112,6 +129,7 @@ def _restart(arguments: argparse.Namespace) -> None:
                 arguments.attempt.update = lifecycle.failed
                 arguments.attempt.notes = lifecycle.failed.notes
             raise
+        quote_errors(arguments.run_dir, lifecycle.signalled)
         _confirm(arguments, lifecycle, targets)
 
 
@@ -122,7 +140,23 @@ def _confirm(
         lifecycle.confirm(allow_retries=arguments.wait)
     for target in targets if arguments.wait else ():
         with arguments.attempt.watching(target.row.path):
-            wait_until_stable(arguments.run_dir, target.row.path, arguments.timeout)
+            show = quoting_failures(arguments, lifecycle.began, arguments.timeout)
+            wait_until_stable(arguments.run_dir, target.row.path, arguments.timeout, show)
+
+
+@contextmanager
+def _noting_edits(arguments: argparse.Namespace, lifecycle: Lifecycle) -> Iterator[None]:
+    """Says if the tree's file has changed. If a start then fails, repeating it would not help."""
+    attempt = arguments.attempt
+    if note := lifecycle.edit_note():
+        add_notes(arguments, for_node(note, attempt.node_options))
+    try:
+        yield
+    except OtpError:
+        if note and attempt.update is not None:
+            remedy = "this start has used the old tree; apply your edit with `otp reload`"
+            attempt.update = replace(attempt.update, remedies=(remedy,))
+        raise
 
 
 @contextmanager
@@ -132,7 +166,7 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
     options = node_options(arguments)  # before the node is looked up
     arguments.run_dir = run_dir(arguments)
     arguments.attempt = Attempt(arguments.run_dir, options)
-    with connection_to(arguments.run_dir) as control, telling_terminal(control.run_dir):
+    with connection_to(arguments.run_dir) as control, telling_terminal(control.run_dir, options):
 
         def show(event: ChildNews) -> None:
             path = event.path
@@ -192,7 +226,6 @@ _JSON = "print one JSON object per started or stopped child: path, state, pid"
 STOP = Command(
     arguments=(_stop_arguments, timeout_argument, node_arguments),
     run=_stop,
-    access="interrupt",
     json=_JSON,
     examples="""\
 examples:
@@ -217,9 +250,12 @@ START = Command(
 examples:
   otp start pool/w1
   otp start migrate               a job with `ready: exit`; returns when it has finished
+  otp start backup --wait         any other job; the exit code is 1 if its run fails
 
 The command returns when the child is ready, and each new program except a job has run for its
-`stable_for` (default: 1s). Otherwise, the exit code is 1, even if a supervisor keeps trying.""",
+`stable_for` (default: 1s). Otherwise, the exit code is 1, even if a supervisor keeps trying.
+
+The child starts as the node knows it. After an edit of the tree, use `otp reload`.""",
 )
 RESTART = Command(
     arguments=(
@@ -230,7 +266,6 @@ RESTART = Command(
         new_code_argument,
     ),
     run=_restart,
-    access="interrupt",
     json=_JSON,
     examples="""\
 examples:
@@ -246,14 +281,16 @@ Siblings restart too if the `strategy` says so. The restart does not count towar
 `max_restarts`. Without --new-code, Python workers keep their code. A pattern only matches children
 that are running or should be. If that leaves nothing to restart, it starts those that were stopped
 without --keep and have `autostart`. With --rolling, the stopped children of a supervisor stay
-stopped.
+stopped. A restart does not apply an edit of the tree; `otp reload` does.
 
 The restart fails if a new program exits within its `stable_for` (default: 1s). With --rolling or
 `socket`, its previous version then returns, and the remaining children are left alone.
 
 If a program has a `reload_signal`, --rolling sends that signal instead of restarting it. A signal
 cannot give a program new variables, so it still restarts if those have changed. It also restarts if
-its folder has changed, unless one of its arguments leads to the new folder through a link.
+its folder has changed, unless one of its arguments leads to the new folder through a link. The
+command quotes what the program writes to stderr after the signal. If a child's `check` fails,
+nothing is restarted or signalled.
 
 The restart continues after --timeout; see `otp wait`. Ctrl-C cancels it after the current process.
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import argparse
+import errno
 import os
 import re
 import shlex
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import date, datetime, timedelta
+from functools import lru_cache
 from typing import cast
 
 import msgspec
@@ -33,10 +35,10 @@ from otp.client.client import Channel
 from otp.client.control.history import PathFilter
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line, plain
+from otp.client.nodes.run_dir import choose, exit_text, socket_in
 from otp.client.projects import project
-from otp.client.run_dir import choose, exit_text, socket_in
 from otp.core import phrases
-from otp.core.errors import OtpError, Undecodable
+from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
 from otp.core.reports import AnyReport, ChildExited, ChildStartFailed, GaveUp, NodeFault, Report
 from otp.core.requests import (
@@ -46,8 +48,8 @@ from otp.core.requests import (
     RecentReports,
     UnfinishedLine,
 )
-from otp.core.text import parse_duration
-from otp.telemetry import log_files
+from otp.core.text import json_for_terminal, parse_duration
+from otp.telemetry import log_files, log_period
 from otp.telemetry.log_format import (
     LogLine,
     Prefixes,
@@ -56,6 +58,7 @@ from otp.telemetry.log_format import (
     json_line,
     json_prefix,
     short_path,
+    strip_control_sequences,
 )
 
 REPORTS = 20
@@ -235,11 +238,14 @@ def _logs(arguments: argparse.Namespace) -> None:
     follower = log_files.LogFollower(folder, is_wanted) if arguments.follow else None
     since = arguments.since or 0.0
     most = arguments.count
-    if most is None:
-        most = LINES if arguments.since is None else sys.maxsize
-    lines = log_files.last_lines(folder, list(files.values()), most, since, printer.stream)
-    printer.print(lines)
-    if most:
+    if most is None and arguments.since is not None:
+        _print_since(folder, list(files.values()), since, printer)
+    else:
+        wanted = LINES if most is None else most
+        printer.print(
+            log_files.last_lines(folder, [*files.values()], wanted, since, printer.stream)
+        )
+    if most != 0:
         printer.show([line for line in begun if line.at >= since and is_wanted(line.path)])
     if text:
         complain(OK, f"otp logs: {text}")
@@ -249,13 +255,38 @@ def _logs(arguments: argparse.Namespace) -> None:
         _follow(follower, unfinished, is_wanted, printer, node)
 
 
+def _print_since(folder: str, names: list[str], since: float, printer: _LinePrinter) -> None:
+    """Prints all lines since then while it reads them."""
+    import resource  # Windows has none
+
+    # Each log and its rotated files stay open, which may be more than the usual soft limit.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+    try:
+        with closing(log_period.lines_since(folder, names, since)) as batches:
+            for lines in batches:
+                printer.print(lines)
+    except OSError as error:
+        if error.errno != errno.EMFILE:
+            raise
+        raise OtpError(
+            f"the logs of {len(names):,} children need more than {hard:,} open files; name a "
+            "PATH, or add -n"
+        ) from None
+    finally:
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
 def _require_own_project(arguments: argparse.Namespace) -> None:
     """Raises OtpError if the only node would stand in for a project that has logs of its own."""
     if not is_guessed(arguments) or project.own_node():
         return
     only = run_marker.read(choose(None).run_dir)
     if only and only.file:
-        from otp.client import stopped_logs  # only here, since YAML is slow to import
+        from otp.client.control import stopped_logs  # only here, since YAML is slow to import
 
         if stopped_logs.hidden_by(only):
             raise OtpError("no node is running for this project")
@@ -263,7 +294,7 @@ def _require_own_project(arguments: argparse.Namespace) -> None:
 
 def _stopped_node(arguments: argparse.Namespace, problem: OtpError) -> tuple[str, list[str]]:
     """Returns the log folder that a stopped node has left, and notes on it. Raises OtpError."""
-    from otp.client import stopped_logs  # only here, since YAML is slow to import
+    from otp.client.control import stopped_logs  # only here, since YAML is slow to import
 
     best, *others = stopped_logs.find(arguments.name or os.environ.get("OTP_NODE"), problem)
     notes = [f"these are the logs that node {best.name} has left in {best.folder}"]
@@ -338,9 +369,6 @@ class _UnfinishedLines:
         try:
             with connection_to(self._run_dir) as control:
                 found = control.ask(GetUnfinishedLines(), timeout=FAULTS_SECONDS_MAX)
-        except Undecodable:  # an older node
-            self._run_dir = ""
-            return []
         except OtpError, OSError:  # the files can be read even if the node hangs or exits
             self._ask_at = time.monotonic() + ASK_AGAIN_SECONDS
             return []
@@ -367,32 +395,55 @@ class _LinePrinter:
             self._prefixes.add(short_path(path))
 
     def print(self, lines: list[LogLine]) -> None:
-        for line in self._selected(lines):
-            if self._json:
-                prefix = json_prefix(line.at, line.node, line.path, line.stream)
-                print_lines(json_line(prefix, line.line).decode().rstrip("\n"))
-            else:
-                print_lines(self._text(line))
+        """Prints lines with one write, since there may be millions of them."""
+        if lines := self._selected(lines):
+            print_lines("\n".join(_json_texts(lines) if self._json else self._texts(lines)))
 
     def show(self, unfinished: list[LogLine]) -> None:
         """Prints unfinished lines for a person, and keeps them out of a pipe or file."""
         if sys.stdout.isatty():
             self.print(unfinished)
         else:
-            complain(OK, *map(self._text, self._selected(unfinished)))
+            complain(OK, *self._texts(self._selected(unfinished)))
 
     def _selected(self, lines: list[LogLine]) -> list[LogLine]:
-        return [line for line in lines if self.stream in (None, line.stream)]
+        return [line for line in lines if line.stream == self.stream] if self.stream else lines
 
-    def _text(self, line: LogLine) -> str:
-        text = line.line
-        if line.stream == "report":
-            text = self._paint(one_line(f"({text})", None), "faint")
-        text = self._prefixes.lines(short_path(line.path), f"{text}\n").removesuffix("\n")
-        day = _date_prefix(line.at, always=self._dates)
+    def _texts(self, lines: list[LogLine]) -> list[str]:
+        paths = dict.fromkeys([line.path for line in lines])
+        for path in paths:  # first all of them, since a new one may widen the others
+            self._prefixes.add(short_path(path))
+        prefixes = {path: self._prefixes.of(short_path(path)) for path in paths}
+
+        texts = []
+        second = None
+        clock = ""
+        for line in lines:
+            if int(line.at) != second:
+                second = int(line.at)
+                clock = self._clock(second)
+            text = line.line
+            if line.stream == "report":
+                text = self._paint(one_line(f"({text})", None), "faint")
+            if not text.isprintable():
+                text = strip_control_sequences(text, colours=self._prefixes.colours)
+            texts.append(f"{clock}{prefixes[line.path]}{text}")
+        return texts
+
+    def _clock(self, at: float) -> str:
+        day = _date_prefix(at, always=self._dates)
         if self._times or day:
-            text = f"{day}{time.strftime('%H:%M:%S', time.localtime(line.at))} {text}"
-        return text
+            return f"{day}{time.strftime('%H:%M:%S', time.localtime(at))} "
+        return ""
+
+
+def _json_texts(lines: list[LogLine]) -> list[str]:
+    prefix_of = lru_cache(maxsize=1)(json_prefix)  # the lines of one read share it
+    texts = [
+        json_line(prefix_of(line.at, line.node, line.path, line.stream), line.line)[:-1].decode()
+        for line in lines
+    ]
+    return [*map(json_for_terminal, texts)] if sys.stdout.isatty() else texts
 
 
 def _logs_arguments(parser: argparse.ArgumentParser) -> None:

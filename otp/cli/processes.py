@@ -41,9 +41,10 @@ from otp.client.control.selection import find, find_all, refuse_standbys
 from otp.client.control.status import Status, examine, selected_rows
 from otp.client.control.updates import describe
 from otp.core.errors import Disconnected, NoProcess, NotRunning, OtpError
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
-from otp.core.states import pids_of, recycle_advice
+from otp.core.status.states import pids_of, recycle_advice
+from otp.core.text import aligned
 from otp.telemetry.health import NodeWarning
 
 KILL_POLL_SECONDS = 0.02
@@ -131,23 +132,21 @@ def _cluster_status(arguments: argparse.Namespace) -> int:
         found = judge_cluster(require_cluster(control))
     headings = ("NODE", "STATUS", "RELEASE", "HOLDS")
     rows = [cells(name, node) for name, node in found.nodes.items()]
-    widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
     colour = paint()
-    lines = [colour("  ".join(map(str.ljust, headings, widths, strict=False)).rstrip(), "bold")]
-    for row, node in zip(rows, found.nodes.values(), strict=True):
-        name, verdict, *rest = map(str.ljust, row, widths, strict=False)
-        verdict = colour(verdict, VERDICT_STYLES[node.verdict])
-        lines.append("  ".join((name, verdict, *rest)).rstrip())
+    coloured = [
+        (name, colour(verdict, VERDICT_STYLES[node.verdict]), *rest)
+        for (name, verdict, *rest), node in zip(rows, found.nodes.values(), strict=True)
+    ]
+    heading, *lines = aligned([headings, *coloured])
+    lines.insert(0, colour(heading, "bold"))
     if is_terminal(sys.stdout):
         from otp.cli import tables
 
         if tables.is_too_wide(lines):
             narrow = [headings]
-            for (name, verdict, release, holds), node in zip(
-                rows, found.nodes.values(), strict=True
-            ):
+            for name, verdict, release, holds in coloured:
                 first, *others = holds.split(", ")  # no path is cut, so each gets a line
-                narrow.append((name, colour(verdict, VERDICT_STYLES[node.verdict]), release, first))
+                narrow.append((name, verdict, release, first))
                 narrow += [("", "", "", path) for path in others]
             lines = tables.narrow(narrow, tables.Layout(optional=["RELEASE"]), "status")
 

@@ -11,10 +11,11 @@ from otp.cli.command import connection_to
 from otp.client.control.diff import DiffLine
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.start_check import NodeExited, NotUp, retry_notes
-from otp.client.run_dir import exit_text
+from otp.client.nodes.run_dir import exit_text
 from otp.core.errors import OtpError
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import GetDeclared, NodeInfo, ProcessInfo
+from otp.core.text import shell_word
 from otp.core.tree import walk
 
 
@@ -27,7 +28,7 @@ def explaining_start(arguments: argparse.Namespace, began: float, root: str = ""
     except NotUp as error:
         attempt.outcome = exit_text(attempt.run_dir)
         remedies = [
-            f"fix the cause, then use `otp restart {error.path}`",
+            f"fix the cause, then use `otp restart {shell_word(error.path)}`",
             "`otp reload` applies an edited tree or `env_file`",
         ]
         if root and _may_give_up(attempt.run_dir, error.path):

@@ -258,7 +258,7 @@ def _read_env_file(file: str | None) -> dict[str, str]:
     if file is None:
         return {}
     try:
-        variables = environment.read(file)
+        variables = environment.read(file, expands=False)
     except environment.EnvFileError as error:
         raise OtpError(str(error)) from None
     seen = systemd_variables(Path(file).read_text(encoding="utf-8-sig"))

@@ -12,16 +12,16 @@ from itertools import pairwise
 from pathlib import Path
 
 from otp.cli.run import AnyVariable, node_name
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import CONNECT_SECONDS_MAX, is_running, running, socket_in
 from otp.client.projects import project
 from otp.client.projects.origin import OTP_VERSION, Origin
-from otp.client.run_dir import CONNECT_SECONDS_MAX, is_running, running, socket_in
 from otp.client.service import systemd_unit
 from otp.client.service.other_user import call_as, find_account
 from otp.client.service.systemd_unit import Unit
-from otp.client.starting.upgradable import version_order
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
+from otp.core.protocol.versions import is_older
 from otp.core.requests import GetDeclared
 from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
@@ -91,22 +91,29 @@ def nodes_to_stop(unit: Unit, account: pwd.struct_passwd, *, file: str, run_dir:
 def require_no_newer_node(unit: Unit, account: pwd.struct_passwd, *, file: str) -> None:
     """Raises OtpError if a later otp runs this tree: PATH may lead to the one before an upgrade."""
 
-    def find() -> list[Origin]:
-        origins: list[Origin] = []
+    def find() -> list[tuple[str, str]]:
+        found = []
         for node in running():
             mark = run_marker.read(node.run_dir)
             if mark and (project.is_same(mark.file, file) or _runs_in(unit, node.run_dir)):
-                with closing(ControlConnection.of(node.run_dir)) as control:
-                    declared = control.ask(GetDeclared(), timeout=CONNECT_SECONDS_MAX)
-                origins += filter(None, [Origin.of(declared.fixed)])
-        return origins
+                found.append((mark.otp_version, _command_of(node.run_dir)))
+        return found
 
-    for origin in _as_user(account, find, list[Origin]):
-        if version_order(OTP_VERSION) < version_order(origin.otp_version):
+    for version, command in _as_user(account, find, list[tuple[str, str]]):
+        if is_older(OTP_VERSION, version):
             raise OtpError(
-                f"the node runs otp {origin.otp_version}, so a unit with this otp {OTP_VERSION} "
-                f"would downgrade it; use `{origin.executable} -m otp`, or stop the node first"
+                f"the node runs otp {version}, so a unit with this otp {OTP_VERSION} "
+                f"would downgrade it; use {command}, or stop the node first"
             )
+
+
+def _command_of(run_dir: str) -> str:
+    """Names the `otp` command of a node's own installation, as exactly as the node tells it."""
+    with suppress(OtpError), closing(ControlConnection.of(run_dir)) as control:
+        declared = control.ask(GetDeclared(), timeout=CONNECT_SECONDS_MAX)
+        if origin := Origin.of(declared.fixed):
+            return f"`{origin.executable} -m otp`"
+    return "the node's otp"
 
 
 def _as_user[T](

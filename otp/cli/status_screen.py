@@ -18,11 +18,11 @@ from otp.client.control.last_output import failed_output
 from otp.client.control.limits import NAMES_MAX, STABLE_SECONDS
 from otp.client.control.status import Status
 from otp.client.control.updates import describe
-from otp.core.paths import is_below
+from otp.core.protocol.paths import is_below
 from otp.core.requests import ProcessInfo
-from otp.core.states import is_down, recycle_advice, state_name
+from otp.core.status.states import is_down, recycle_advice, state_name
 from otp.core.system.terminal import columns_of
-from otp.core.text import one_line
+from otp.core.text import one_line, shell_word
 from otp.telemetry.health import Facts, NodeWarning, noun_for, parts_of
 
 ROWS_DEFAULT = 24
@@ -45,11 +45,12 @@ def lines(found: Status, facts: Facts, run_dir: str, node_options: Sequence[str]
     # A child in a crash loop may be running at this moment.
     loops = {one.path for one in found.warnings if one.kind == "crash_loop"}
     rows = [row for row in facts.rows if row in found.down or row.path in loops]
-    failures = _of_children(rows, found.warnings, parts, run_dir)
+    is_edited = any(one.kind == "changed_tree" for one in facts.conditions.found)
+    failures = _of_children(rows, found.warnings, parts, run_dir, is_edited=is_edited)
     for one in found.durable:
         # A problem of the record store is in both lists.
         if not any(warning.text.startswith(one["problem"]) for warning in found.warnings):
-            more = f"see `otp durable {one['path']}`"
+            more = f"see `otp durable {shell_word(one['path'])}`"
             failures.append(Failure([f"{one['path']}: {one['problem']}"], next=[more]))
     failures += [
         _of_update(one, found, parts, run_dir) for one in found.warnings if _is_update(one)
@@ -82,7 +83,9 @@ def _entries(
     failures: Sequence[Failure], stream: TextIO, options: Sequence[str], room: int
 ) -> list[str]:
     """Returns the entries, with quotes as long as `room` rows allow."""
-    for quoted_max in range(QUOTED_MAX, QUOTED_MIN - 1, -1):
+    # An entry takes a row, and so does the gap before it. Many cannot fit, however short they are.
+    longest = QUOTED_MAX if 2 * len(failures) - 1 <= room else QUOTED_MIN
+    for quoted_max in range(longest, QUOTED_MIN - 1, -1):
         screen = []
         for failure in failures:
             screen += ["", *failure.lines(stream, options, quoted_max)]
@@ -101,6 +104,8 @@ def _of_children(
     warnings: Sequence[NodeWarning],
     parts: Parts,
     run_dir: str,
+    *,
+    is_edited: bool = False,
 ) -> list[Failure]:
     """Returns the entries of children. Those that only wait for another one come last."""
     rows = {row.path: row for row in sorted(failing, key=lambda row: not row.last_exit)}
@@ -116,7 +121,7 @@ def _of_children(
     failures = []
     for path, *others in alike.values():
         is_explained_below = any(is_below(other, path) for other in by_path)
-        failure = _of_child(path, rows.get(path), by_path[path], parts)
+        failure = _of_child(path, rows.get(path), by_path[path], parts, is_edited=is_edited)
         has_failed = path in rows and _has_failed(rows[path])
         if has_failed or any(warning.kind in _WITH_OUTPUT for warning in by_path[path]):
             failure.log = path
@@ -140,7 +145,12 @@ def _problem_key(path: str, row: ProcessInfo | None, warnings: Sequence[NodeWarn
 
 
 def _of_child(
-    path: str, row: ProcessInfo | None, warnings: Sequence[NodeWarning], parts: Parts
+    path: str,
+    row: ProcessInfo | None,
+    warnings: Sequence[NodeWarning],
+    parts: Parts,
+    *,
+    is_edited: bool = False,
 ) -> Failure:
     failure = Failure([], label="error" if row and is_down(row) else "warning")
     for warning in warnings:
@@ -155,22 +165,26 @@ def _of_child(
         failure.state.append(state_sentence(row))
     else:
         failure.what.append(f"{path}: {view.state_text(row, time.time())}")
+        if row.pid and state_name(row) in ("starting", "unready"):  # such as a long migration
+            failure.state.append(f"it has been running for {view.uptime(row, time.time())}")
+            failure.log = path
 
     if not warnings and (advice := recycle_advice(row)):
         failure.next.append(advice.removeprefix("; "))
     has_way_out = any(not step.startswith("see `") for step in failure.next)
     has_recovered = state_name(row) == "running" and time.time() - row.started > STABLE_SECONDS
     if _has_failed(row) and not (row.waits or row.dynamic or has_way_out or has_recovered):
-        failure.next.insert(0, _way_out(row))
+        edited = "the tree's file has changed; apply it with `otp reload`"
+        failure.next.insert(0, edited if is_edited else _way_out(row))
     return failure
 
 
 def _way_out(row: ProcessInfo) -> str:
     new_code = "; new code needs `otp deploy`" if row.release else ""
     if state_name(row) == "failed":
-        return f"fix the cause, then use `otp start {row.path}`{new_code}"
+        return f"fix the cause, then use `otp start {shell_word(row.path)}`{new_code}"
     if row.restart == "permanent":
-        return f"fix the cause, then use `otp restart {row.path}`{new_code}"
+        return f"fix the cause, then use `otp restart {shell_word(row.path)}`{new_code}"
     # It may be a migration, which a restart would interrupt.
     return f"fix the cause, then wait for the next attempt{new_code}"
 
@@ -187,7 +201,9 @@ def _is_update(warning: NodeWarning) -> bool:
 def _of_update(warning: NodeWarning, found: Status, parts: Parts, run_dir: str) -> Failure:
     problem, advice = parts.get(warning.text, (warning.text, ""))
     for info in found.updates:
-        if info.cause and one_line(info.problem, None) in problem:
+        # Two updates can have the same problem, such as a deploy and a restart with one `check`.
+        is_meant = warning.since == (info.ended or info.since)
+        if is_meant and info.cause and one_line(info.problem, None) in problem:
             failure = of_update(info, run_dir, advice, is_recent=False)
             age = view.span(found.at - info.ended)
             failure.what = [f"the {noun_for(info)} failed {age} ago: {info.cause}"]

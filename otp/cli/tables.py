@@ -15,7 +15,7 @@ import msgspec
 from otp.cli.command import paint, prose, tree_lines
 from otp.client.control import view
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_of
+from otp.core.status.states import state_of
 from otp.core.system.terminal import columns_of, shorten, width_of, wrap
 from otp.core.text import short_size
 

@@ -4,74 +4,47 @@ from __future__ import annotations
 
 import argparse
 import os
-from contextlib import suppress
 
 from otp.cli.command import is_guessed, run_dir
-from otp.cli.run import AnyVariable, enter_project, node_name, tree_of
+from otp.cli.run import enter_project
 from otp.client.control.reload import check_project
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.projects import project, tree_identity
-from otp.core.errors import OtpError, SpecError
+from otp.core.errors import OtpError
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
 
 
 def connect(arguments: argparse.Namespace) -> ControlConnection:
-    """Connects to the node in the arguments, or else the file's, or else as all commands do."""
-    is_project = enter_project(arguments)
-    arguments.name_from_file = None
-    if arguments.name is None and arguments.run_dir is None:
-        arguments.name_from_file = _choose_name(arguments, is_project=is_project)
+    """Connects to the node that is named, or else runs FILE, or else is that of this folder."""
+    enter_project(arguments)
+    if (inherited := os.environ.get("OTP_NODE")) and not (arguments.name or arguments.run_dir):
+        arguments.name = _instead_of(inherited, arguments.file)
     return ControlConnection.of(run_dir(arguments))
 
 
-def _choose_name(arguments: argparse.Namespace, *, is_project: bool) -> str | None:
-    """Returns the name of the file's node, or None to choose as all commands do."""
-    name = _name_in_file(arguments, placeholder="1")
-    if name is None:
-        return None
-    # Two copies of a project have one name in their files, so --name has renamed one node.
-    if is_project and (own := project.node_of(arguments.file)):
-        return own.name
-    if _name_in_file(arguments, placeholder="3") in (name, None):  # `copies` cannot be 2
-        return _renamed(arguments.file, name) or name
-    # The name depends on a variable that only the node has.
-    if os.environ.get("OTP_NODE"):
-        return None
-    if own := project.node_of(arguments.file):
-        return own.name
-    text = f"the node's name in {arguments.file} uses a variable that is not set"
-    raise OtpError(f"{text}: set it, or use --name")
+def _instead_of(inherited: str, file: str) -> str | None:
+    """Returns the name of the file's own node if its `node.name` contradicts OTP_NODE.
 
-
-def _renamed(file: str, name: str) -> str | None:
-    """Returns the name of the only node that runs this file, whose own `node.name` is `name`."""
-    if name == os.environ.get("OTP_NODE"):
+    The variable may be left over from other work, or come from the node that runs this command.
+    """
+    names = {tree.name for tree in tree_identity.read(file)}
+    if not names or names & {"", inherited}:
         return None
-    # With several trees, or a variable in the name, one file describes several nodes. The one
-    # that is running need not be the one that is meant.
-    if [tree.name for tree in tree_identity.read(file)] != [name]:
+    runners = [node.name for node in project.nodes_running(file)]
+    if inherited in runners:
         return None
-    with suppress(OtpError):  # several nodes run this file, so its name decides
-        if own := project.node_of(file):
-            return own.name
-    return None
-
-
-def _name_in_file(arguments: argparse.Namespace, *, placeholder: str) -> str | None:
-    """Returns `node.name`, with `placeholder` for each variable that this shell lacks."""
-    environ = AnyVariable(os.environ)
-    environ.placeholder = placeholder
-    with suppress(SpecError):
-        return node_name(tree_of(arguments, environ, imports=False))
-    return None
+    if len(runners) == 1:
+        return runners[0]
+    text = f"OTP_NODE is {inherited}, but {file} describes node {', '.join(sorted(names))}"
+    raise OtpError(f"{text}; choose one with --name")
 
 
 def check_folder(
     arguments: argparse.Namespace, node: str, declared: Declared, new: WireSupervisor
 ) -> list[str]:
     """Applies `check_project` to FILE, unless a name has chosen the node."""
-    if arguments.name_from_file or not is_guessed(arguments):
+    if not is_guessed(arguments):
         return []
     remedy = f"add --name {node}" if arguments.command == "reload" else ""
     return check_project(arguments.file, node, declared, new, remedy)

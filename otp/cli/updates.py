@@ -26,7 +26,6 @@ from otp.cli.waiting import telling_terminal
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import find_all
 from otp.client.control.updates import (
-    OLDER_NODE,
     describe,
     follow,
     including,
@@ -34,7 +33,6 @@ from otp.client.control.updates import (
     notes_of,
     title,
 )
-from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import (
     CancelUpdate,
     ListUpdates,
@@ -44,7 +42,7 @@ from otp.core.requests import (
 from otp.telemetry.health import noun_for
 
 if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
+    from otp.client.nodes.control_connection import ControlConnection
 
 
 def report_cancel() -> None:
@@ -72,10 +70,7 @@ def as_json(info: UpdateInfo) -> dict[str, Any]:
 
 def _chosen(arguments: argparse.Namespace, control: ControlConnection) -> list[UpdateInfo]:
     rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
-    try:
-        infos = control.ask(ListUpdates(), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:
-        raise OtpError(OLDER_NODE) from None
+    infos = control.ask(ListUpdates(), timeout=ANSWER_SECONDS_MAX)
     return including(infos, [one.row.path for one in find_all(rows, arguments.paths)])
 
 

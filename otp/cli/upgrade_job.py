@@ -7,6 +7,7 @@ node's folder, since the tree depends on both. The file FD has the `Order`, and 
 from __future__ import annotations
 
 import argparse
+import copy
 import importlib
 import math
 import os
@@ -20,20 +21,22 @@ from msgspec.structs import replace
 from otp.cli.command import UsageError
 from otp.cli.run import completed, file_words, node_name, tree_of
 from otp.client import start
-from otp.client.control.inherit_env import knows_field, stating
+from otp.client.control.previous_release import can_withhold, dies_of_timer, stating
 from otp.client.control.run_options import RunOptions
 from otp.client.control.tree_file import differs
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import NODE_DIR
 from otp.client.projects.origin import Origin, changed_variables
-from otp.client.run_dir import NODE_DIR
 from otp.client.starting.fixed_options import changed_options
 from otp.client.starting.upgradable import Launch, moves_run_dir, needing_restart
 from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.imports import importer
 from otp.core.node_files import run_marker
-from otp.core.requests import Declared, GetDeclared
+from otp.core.requests import Declared, GetDeclared, GetReleases
 from otp.core.tree import LogConfig
 from otp.node.logger import make_log_folder
+from otp.releases.save import THEN_RESTART
+from otp.spec.scaling import unedited, with_scaling
 from otp.spec.tree import LogOptions, NodeOptions
 from otp.spec.withheld import undecided_children
 from otp.upgrade.handover import Version
@@ -60,6 +63,7 @@ def prepare(run_dir: str) -> Prepared:
     """Loads the node's tree again, and makes the configuration for this version from it."""
     with closing(ControlConnection.of(run_dir)) as control:
         declared: Declared = control.ask(GetDeclared(as_started=True))
+        has_sources = not control.ask(GetReleases()).problem
     origin = Origin.of(declared.fixed)
     launch = Launch.of(declared.fixed)
     mark = run_marker.read(run_dir)
@@ -78,7 +82,7 @@ def prepare(run_dir: str) -> Prepared:
         names = ", ".join(f"node.{field}" for field in fields)
         refusal = f"running programs cannot follow this change of {names}"
         return Prepared(refusal=refusal, remedy="undo it, or restart the node")
-    if not knows_field(declared) and (undecided := ", ".join(undecided_children(tree))):
+    if not can_withhold(declared) and (undecided := ", ".join(undecided_children(tree))):
         return Prepared(
             refusal=f"this version withholds the node's environment variables from a child with "
             f"another `user`, which {undecided} may need",
@@ -104,8 +108,15 @@ def prepare(run_dir: str) -> Prepared:
         reload=file_words(arguments) if launch.reloads else (),
         in_use=run_dir,
     )
+    # A boot goes on without saved sources. But this node would lose its deploys and rollbacks.
+    if has_sources and config.code is not None and config.code.problem:
+        problem = config.code.problem.removesuffix(THEN_RESTART)
+        return Prepared(refusal=problem, remedy="repeat `otp upgrade` after that")
     config = replace(config, detached=launch.detached, is_unnamed=launch.is_unnamed)
     config = completed(config, arguments, run_options, changed_variables(environ, os.environ))
+    file_sizes = unedited(declared.file_sizes, config.root)
+    root = with_scaling(config.root, declared.tree, file_sizes)
+    config = replace(config, root=root, file_sizes=file_sizes)
     try:
         make_log_folder(config.logs or LogConfig())
     except OSError as error:
@@ -113,7 +124,7 @@ def prepare(run_dir: str) -> Prepared:
 
     if node_name(tree) not in (None, mark.name):
         notes.append(f"the node keeps the name {mark.name} until it restarts")
-    if not knows_field(declared) and stating(config.root, False):
+    if not can_withhold(declared) and stating(config.root, False):
         notes.append(
             "a running program with `inherit_env: false` keeps the node's variables until its "
             "next start; see `otp restart`"
@@ -127,12 +138,15 @@ def prepare(run_dir: str) -> Prepared:
         except Exception as error:
             refusal = f"cannot import {module}, which `node.preload` names: {error!r}"
             return Prepared(refusal=refusal, remedy="repair or install that module")
+    if dies_of_timer(origin.otp_version):
+        refusal = "a module sets an interval timer at its import, which would kill the programs"
+        return Prepared(refusal=refusal, remedy="restart the node instead")
     return Prepared(msgspec.msgpack.encode(version), notes)
 
 
 def _without_dead_end(problem: Problem) -> Problem:
     """An upgrade would refuse a new `node.python`."""
-    return replace(problem, message=problem.message.replace(importer.OR_OTHER_PYTHON, ""))
+    return copy.replace(problem, message=problem.message.replace(importer.OR_OTHER_PYTHON, ""))
 
 
 def main() -> None:

@@ -19,8 +19,8 @@ import msgspec
 
 from otp.client import start
 from otp.client.control.upgrade import outcome_of
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import NODE_DIR
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import NODE_DIR
 from otp.core.errors import OtpError
 from otp.core.imports import importer
 from otp.core.protocol.frames import NodeConfig

@@ -7,7 +7,7 @@ import os
 from contextlib import suppress
 
 from otp.cli.command import OK, UsageError, add_notes, print_answer
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.projects import project, tree_identity
 from otp.core.errors import OtpError
 from otp.core.protocol.release import CodeError
@@ -19,7 +19,7 @@ def find_link(file: str = "", name: str | None = None) -> str:
 
     `name` is that of --name, which must not select another project than this one.
     """
-    from otp.client.offline_rollback import links_near
+    from otp.client.control.offline_rollback import links_near
 
     advice = "specify the link, as in `otp rollback --offline /srv/shop/current`"
     folder = os.path.dirname(absolute(file)) if file else absolute()
@@ -40,11 +40,11 @@ def find_link(file: str = "", name: str | None = None) -> str:
 def list_folders(arguments: argparse.Namespace, source: str | ControlConnection) -> int:
     """`otp rollback --list`: prints the remembered folders of a link or a node.
 
-    It reads the node's file rather than asking for the list, which older nodes could not send.
+    The list comes from the node's file.
     """
     from otp.client.control.node_code import node_environ
+    from otp.client.control.offline_rollback import history_of, read_history
     from otp.client.control.running_code import releases_of
-    from otp.client.offline_rollback import history_of, read_history
     from otp.supervisor.releases.file import ReleaseFile
     from otp.supervisor.state_file import state_folder
 
@@ -70,28 +70,12 @@ def list_folders(arguments: argparse.Namespace, source: str | ControlConnection)
     return OK
 
 
-def after_failed_start(file: str, migration: str = "") -> list[str]:
-    """Returns the advice for an `otp run` that has failed, perhaps in this `migration`."""
-    from otp.releases.remembered import Unusable
-    from otp.supervisor.releases.file import ReleaseFile
-    from otp.supervisor.releases.memory import data_is_ahead, migration_hint
-
-    lines = []
-    with suppress(UsageError, OtpError, OSError, Unusable):
-        if history := ReleaseFile(find_link(file)).load():
-            if advice := data_is_ahead(history, migration):
-                return advice
-            lines.append(migration_hint(history))
-    lines.append(hint(file))
-    return [line for line in lines if line]
-
-
 def hint(file: str = "", name: str | None = None, *, explains: bool = False) -> str:
     """Names the previous folder and the command that goes there, if that command would work.
 
     With `explains`, it otherwise says why a project with release folders has no way back.
     """
-    from otp.client.offline_rollback import LinkInUse, roll_back
+    from otp.client.control.offline_rollback import LinkInUse, roll_back
     from otp.supervisor.releases.file import real_link
     from otp.supervisor.releases.memory import offline_hint
 

@@ -25,14 +25,13 @@ from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanag
 from contextvars import copy_context
 from typing import Any, Concatenate, TypeVar, overload
 
-from otp.client import start as blocking_start
 from otp.client.aio_tasks import AsyncTask, AsyncTasks
 from otp.client.async_client import AsyncClient, AsyncLane
 from otp.client.client import forked
-from otp.client.control_connection import CONTROL_SECONDS_MAX, cancelled
-from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
-from otp.client.run_dir import socket_in
+from otp.client.nodes.control_connection import CONTROL_SECONDS_MAX, cancelled
+from otp.client.nodes.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
+from otp.client.nodes.run_dir import socket_in
 from otp.client.start import StartedNode, launch
 from otp.core.messages import NODE, Address, ClassInsteadOfMessage, Pid, Request
 from otp.core.reports import Report
@@ -41,9 +40,6 @@ from otp.spec.tree import Supervisor
 from otp.worker.registry import decode_entries
 from otp.worker.sys import GetState
 from otp.worker.task import SUPERVISOR
-
-# A program that loaded 0.7.0 before an upgrade on disk lacks this constant. Delete in 0.11.0.
-DEFAULT_LOG: str = getattr(blocking_start, "DEFAULT_LOG", "none")
 
 Ask = Callable[[str, Any], Awaitable[Any]]
 
@@ -557,7 +553,7 @@ async def connect(
 
 @asynccontextmanager
 async def start(
-    tree: Supervisor, *, log: str = DEFAULT_LOG, **options: Any
+    tree: Supervisor, *, log: str | None = None, **options: Any
 ) -> AsyncIterator[AsyncNode]:
     """Starts a node that runs this tree, and stops it at the end of the block::
 

@@ -6,29 +6,119 @@ import glob
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Literal
 
 import msgspec
 
+from otp.client.nodes.lost_nodes import require_none_lost
+from otp.client.nodes.run_dir import (
+    NODE_DIR,
+    FoundNode,
+    NoNode,
+    choose,
+    exit_text,
+    is_running,
+    run_dirs,
+    running,
+    runs_homes,
+)
 from otp.client.projects import project
-from otp.client.run_dir import NODE_DIR, choose, exit_text, is_running, run_dirs, running
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
+from otp.core.text import shell_word
 from otp.spec.tree import NodeOptions
+
+type Access = Literal["read", "message", "change"]
+"""What a command does to its node. Only a node that is named, or that of this folder, may be
+changed. The only running node may also be read, and get a message."""
+
+
+class WrongNode(OtpError):
+    """The user has named no node, and this folder has none that they can use, or several."""
 
 
 def find_run_dir(
-    name: str | None, file: str = "", say: Callable[[str], object] = lambda text: None
+    name: str | None,
+    file: str = "",
+    access: Access = "read",
+    say: Callable[[str], object] = lambda text: None,
 ) -> str:
-    """Returns the run directory for a name, or else OTP_NODE, or else the project.
+    """Returns the run directory for a name, or else OTP_NODE, or else `file`, or else this folder.
 
-    The node may have exited by itself. Raises OtpError if no node fits, or several do. `say`
-    gets a line if the node may belong to another project.
+    The node may have exited by itself. Raises OtpError if no node fits, or several do. `say` gets
+    a line if the node is none of these, but the only one that runs.
     """
+    try:
+        return _find(name, file, access, say)
+    except NoNode:
+        from otp.client.projects.other_copies import instead_of_start
+
+        if text := instead_of_start(name or os.environ.get("OTP_NODE"), file):
+            raise NoNode(text) from None
+        raise
+
+
+def _find(name: str | None, file: str, access: Access, say: Callable[[str], object]) -> str:
     if name:
         return choose(name).run_dir
     if (inherited := os.environ.get("OTP_NODE")) is not None:
         return own_run_dir(inherited) or choose(inherited).run_dir
-    return project.choose_unnamed(file, say).run_dir
+    if of_file := project.node_of(file):
+        return of_file.run_dir
+
+    nodes = running()
+    here = project.nodes_here(nodes)
+    if len(here) == 1:
+        return here[0].run_dir
+    if above := own_run_dir(None):  # a worker has no OTP_NODE, but means its own node
+        return above
+    if here:
+        if access == "read" and (of_project := project.node_of(project.find())):
+            return of_project.run_dir
+        raise WrongNode(project.several_here(here))
+
+    if dead := project.dead_node(file):
+        require_none_lost(runs_homes(), dead.name)
+        return dead.run_dir
+    if not nodes:
+        return choose(None).run_dir  # the last one that has exited, so that the command says why
+    if access == "change" or (access == "message" and _is_deployed_here()):
+        require_none_lost(runs_homes(), name=None)
+        raise WrongNode(refusal(nodes))
+
+    only = choose(None)
+    say(outside_note(only))
+    return only.run_dir
+
+
+def _is_deployed_here() -> bool:
+    """Whether this folder has a release link. A message from staging is not for production."""
+    from otp.client.control.offline_rollback import links_near
+
+    return any(links_near(folder) for folder in [*project.folders_upwards()][:1])
+
+
+def refusal(nodes: list[FoundNode]) -> str:
+    """Returns the error for a change in a folder that has none of these running nodes."""
+    option = "--name" if len({node.name for node in nodes}) == len(nodes) else "--run-dir"
+    listed = ", ".join(
+        f"{node.name if option == '--name' else node.run_dir} ({_source(node)})" for node in nodes
+    )
+    return (
+        "no node is running for this folder, so nothing was changed; change to a node's folder, "
+        f"or choose one with {option}: {listed}"
+    )
+
+
+def outside_note(node: FoundNode) -> str:
+    """Returns the note for a command that uses the only node, which is not this folder's."""
+    return f"using node {node.name} ({_source(node)}), since none is running for this folder"
+
+
+def _source(node: FoundNode) -> str:
+    mark = run_marker.read(node.run_dir)
+    place = mark and (mark.file or os.fsdecode(mark.started_in))
+    return f"from {place or 'an unknown folder'}"
 
 
 def run_dir_of_process(pid: int) -> str:
@@ -60,7 +150,7 @@ def own_run_dir(name: str | None) -> str:
 def require_not_exited(run_dir: str, name: str | None) -> None:
     """Raises OtpError with the reason if the node has exited by itself."""
     if text := exit_text(run_dir):
-        named = f" --name {name}" if name else ""
+        named = f" --name {shell_word(name)}" if name else ""
         raise OtpError(f"not running: {text}; see `otp logs{named}`")
 
 

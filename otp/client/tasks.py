@@ -17,10 +17,10 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
+from otp.client.calls.green_threads import halt_inherited_thread
 from otp.client.client import Channel, Client, envelope, naming_exit_reason
-from otp.client.control_connection import ControlConnection
-from otp.client.green_threads import halt_inherited_thread
-from otp.client.run_dir import socket_in
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import socket_in
 from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import NotRunning, OtpError
 from otp.core.network.transport import ProtocolError

@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from otp.core.cluster import NodeReport
-from otp.core.jobs import JobRecord
 from otp.core.protocol.key_slots import SLOTS
+from otp.core.views.cluster import NodeReport
+from otp.core.views.jobs import JobRecord
 
 FORMAT: Final = 1
 """Increase it for a change that earlier versions must not ignore. They keep unknown fields."""
@@ -27,7 +27,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `peers`, `authkey_hash`: show which cluster the node belongs to.
     - `wants`, `holds`, `resigned`, `report`: see `Claim`.
     - `beat`: the version of the board that this session wrote last.
-    - `records_jobs`: it reports the results of its `runs`, which older versions do not.
+    - `records_jobs`: it reports the results of its `runs`.
     - `address`: with `discover`, where other nodes reach it, or "" without `listen`. Else None.
     """
 
@@ -80,7 +80,7 @@ class Board(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[str, Member] = {}
     runs: dict[str, Run] = {}
     jobs: dict[str, JobRecord] = {}
-    """Not in `Run`, since older versions drop the unknown fields of an entry that they change."""
+    """Not in `Run`, since a node drops the unknown fields of an entry that it changes."""
 
     def is_holder(self, session: str) -> bool:
         """Returns whether this session holds any slot."""
@@ -96,7 +96,7 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     - `resigned`: why the node cannot run each of its other singletons.
     - `runs`: new entries for the jobs that it holds: see `otp.cluster.jobs`.
     - `peer_boards`: the id of the board of each connected node that has one of its singletons.
-    - `jobs`: what it knows about jobs, and the board does not. None from an older version.
+    - `jobs`: what it knows about jobs, and the board does not.
     """
 
     wants: dict[str, int] = {}

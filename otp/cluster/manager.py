@@ -25,7 +25,6 @@ from otp.cluster.report import Reporter
 from otp.cluster.risk import LeaseRisk, size_notes
 from otp.cluster.session import Listener, Session, member_of
 from otp.cluster.time_zones import zone_notes
-from otp.core.cluster import ClusterView, NodeReport
 from otp.core.loop.contained_reactor import contained_callbacks
 from otp.core.loop.containment import contained_calls, critical
 from otp.core.loop.reactor import Reactor, Timer
@@ -34,6 +33,7 @@ from otp.core.protocol.key_slots import slot_of
 from otp.core.reports import NodeFault, Report, RunSkipped
 from otp.core.requests import Condition
 from otp.core.system.kill_switch import Guard, KillSwitch
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.jobs.history import JobHistory
 from otp.jobs.schedules import run_job
 from otp.spec.diff import is_job
@@ -232,9 +232,6 @@ class ClusterManager:
         self._history.board_received(board.jobs)
         for address in filter(self.singleton_of, self._jobs.ran_elsewhere(board)):
             self._supervisors.child(address).forget_failure()
-            run = board.runs[address]
-            if (member := board.members.get(run.session)) and not member.records_jobs:
-                self._history.ran_unrecorded(address, member.node, 60.0 * run.minute)
         for address in self._jobs.granted(board):
             self._run_job(address)
         for request in [request for request in self._by_hand if request.is_claimed]:

@@ -15,9 +15,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from otp.cluster.time_zones import local_time_jobs
-from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.loop.reactor import Reactor
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.requests import (
     GetCallStats,
     GetCertificates,
@@ -30,9 +29,10 @@ from otp.core.requests import (
     ProcessInfo,
     ReleaseInfo,
 )
-from otp.core.states import is_down, state_name, state_of
+from otp.core.status.states import is_down, state_name, state_of
 from otp.core.text import one_line
 from otp.core.tree import FRONT
+from otp.core.views.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.spec.schedule import utc_offsets
 from otp.supervisor.calls import Respond
 from otp.supervisor.supervisor import SupervisorRunner

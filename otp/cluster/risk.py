@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 
 from otp.cluster.board import Board
-from otp.core.cluster import STALE_SHARE
 from otp.core.requests import Condition
+from otp.core.views.cluster import STALE_SHARE
 
 NOTE_LEASES: Final = 20
 """How many leases the status keeps its note after a late renewal."""

@@ -22,7 +22,8 @@ from msgspec.structs import replace
 
 from otp.cluster.board import Board, Claim, Member, Run, home, is_renewal
 from otp.cluster.turns import RENEW, Other, Turns
-from otp.core.jobs import JobRecord, merged
+from otp.core import previous_release
+from otp.core.views.jobs import JobRecord, merged
 
 STOP: Final = 0.7
 """The share of the lease without a renewal after which a node stops its singletons."""
@@ -147,7 +148,7 @@ class Rule:
             resigned=claim.resigned,
             report=claim.report,
             beat=version,
-            records_jobs=claim.jobs is not None and bool(runs),
+            records_jobs=previous_release.SUPPORTED and bool(runs),
         )
         proposal = Board(
             id=board.id or self._session,

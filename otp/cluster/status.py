@@ -7,11 +7,11 @@ from typing import Final
 
 import msgspec
 
-from otp.core.cluster import ClusterView, NodeReport, Verdict
 from otp.core.phrases import LAST_RUN
 from otp.core.protocol.key_slots import SLOTS
-from otp.core.states import Style
+from otp.core.status.states import Style
 from otp.core.text import one_line
+from otp.core.views.cluster import ClusterView, NodeReport, Verdict
 from otp.telemetry.cluster_health import disagreements, lease_problem, not_running
 
 VERDICT_STYLES: Final[dict[Verdict, Style]] = {

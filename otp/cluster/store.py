@@ -21,6 +21,7 @@ from otp.copies.documents import Document, FileDocument, Json, Write
 from otp.copies.log_user import ErrorMessages
 from otp.copies.records import CoordinationError
 from otp.copies.store_timeout import StoreTimeout, reply_seconds_max
+from otp.core.imports.late_imports import InstallationChanged
 from otp.core.system import extras
 from otp.core.system.descriptors import SOCKET_SECONDS_MAX
 from otp.core.tree import ClusterConfig
@@ -164,6 +165,8 @@ def _first_timeout(etcd: EtcdOptions | None, lease: float) -> StoreTimeout:
 def _open_etcd(options: EtcdOptions, root: str, timeout: StoreTimeout, lease: float) -> Document:
     try:
         from otp.copies.etcd_document import EtcdDocument  # needs the extra
+    except InstallationChanged:
+        raise
     except ImportError as error:
         remedy = f"install the extra `etcd`: {extras.install_command('etcd')}"
         raise CoordinationError("etcd", str(error), remedy) from error

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from otp.cluster.local import ordinary_jobs
-from otp.core.cluster import ClusterView, NodeReport
 from otp.core.requests import Condition
 from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.spec.schedule import is_shifted
 
 

@@ -32,7 +32,7 @@ It learns of each lost race later than they learn of their turn, so it would kee
 HEAD_START_UNTIL: Final = 3
 """They do so until this multiple of their patience has passed."""
 OVERTAKEN_MAX: Final = 4
-"""A node leaves the queue once others have written out of turn this often, as older versions do."""
+"""A node leaves the queue once others have written out of turn this often."""
 POLL: Final = 0.0625
 """The pause between the reads of a node that is next in the queue, as a share of a write's time."""
 SKIPPED_RENEWALS: Final = (3, 5)

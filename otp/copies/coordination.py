@@ -57,6 +57,7 @@ from otp.copies.records import (
 )
 from otp.copies.store_watch import StoreWatch
 from otp.core.errors import Overloaded
+from otp.core.imports.late_imports import InstallationChanged
 from otp.core.messages import Message, Reason
 from otp.core.system import extras
 from otp.replication.messages import Record
@@ -84,6 +85,8 @@ def open_records(
         return SqliteRecords(store, error_messages=error_messages, allow_tmpfs=allow_tmpfs)
     try:
         from otp.copies.etcd import EtcdRecords  # it needs 48 MB: no other process loads it
+    except InstallationChanged:
+        raise
     except ImportError as error:
         remedy = f"install the extra `etcd`: {extras.install_command('etcd')}"
         raise CoordinationError("etcd", str(error), remedy) from error

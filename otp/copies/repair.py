@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from otp.copies.store import Store, StoreCorrupt, StoreError
-from otp.core.errors import CallTimeout, OtpError, Undecodable
+from otp.core.errors import CallTimeout, OtpError
 from otp.core.messages import Request
 from otp.replication.messages import Entry, intact, majority
 from otp.worker.gen_server import GenServer
@@ -87,8 +87,7 @@ class PeerRepair:
                 elif sources < majority(self._copies):
                     attempts.append((node, True))
                 continue
-            except OtpError as error:
-                sources += isinstance(error, Undecodable)  # version 0.2 can only refill
+            except OtpError:
                 continue
             if found.entry is not None and is_same_entry(
                 self._store, position, found.entry, is_committed=found.is_committed

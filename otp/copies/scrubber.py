@@ -12,7 +12,7 @@ from otp.copies.store import Store, StoreError
 MARKER_FILE = "rewritten"
 """Has the value of `Scrubber.position`. If it is lost, the file is just rewritten again.
 
-The marker of version 0.3, `scrubbed`, does not count: its rewrite could leave erased values."""
+A folder of 0.3.0 has the marker `scrubbed`, which does not count: erased values may remain."""
 RETRY_SECONDS = 10.0
 
 

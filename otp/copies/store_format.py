@@ -14,7 +14,7 @@ from otp.replication.messages import Entry, EntryId
 STATE_KEY: Final = b"state"
 NAME_KEY: Final = b"key"
 FIRST_KEY: Final = b"first"  # only a trimmed log has it
-CHANGES_KEY: Final = b"changes"  # counts the transactions of a synced log; version 0.2 ignores it
+CHANGES_KEY: Final = b"changes"  # counts the transactions of a synced log
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -9,12 +9,13 @@ them.
 `what` is the operation ("call Add", "monitor"), `to` the address of the receiver.
 """
 
-from __future__ import annotations
+# A process pool loads this module at its start, so it imports only what every error needs.
+lazy from collections.abc import Iterable
+lazy from typing import Any
 
-from collections.abc import Iterable
-from typing import Any
-
-import msgspec
+from otp.core import phrases
+from otp.core.record import Record
+lazy from otp.core.text import one_line
 
 
 def _restore(cls: type[OtpError], args: tuple[Any, ...], state: dict[str, Any]) -> OtpError:
@@ -41,18 +42,30 @@ class OtpError(Exception):
         return _restore, (type(self), self.args, dict(self.__dict__))
 
 
-class Problem(msgspec.Struct, frozen=True):
+class Problem(Record):
     """One mistake in a supervision tree.
 
     Trees from YAML have `file`, `line` and `column` (both from 1); trees from Python have `path`
     ("root/counter.restart").
     """
 
+    __match_args__ = ("message", "file", "line", "column", "path")
+
     message: str
     file: str | None = None
     line: int | None = None
     column: int | None = None
     path: str | None = None
+
+    def __init__(
+        self,
+        message: str,
+        file: str | None = None,
+        line: int | None = None,
+        column: int | None = None,
+        path: str | None = None,
+    ) -> None:
+        vars(self).update(message=message, file=file, line=line, column=column, path=path)
 
     def __str__(self) -> str:
         if self.file is None:
@@ -109,7 +122,14 @@ class SomeFailed(OtpError):
         names = [f"{to} ({type(error).__name__})" for to, error in errors.items()]
         if more := names[self._NAMES_MAX :]:
             names[self._NAMES_MAX :] = [f"and {len(more)} more"]
-        super().__init__(f"{what} failed for {', '.join(names)}; {len(results)} succeeded")
+        text = f"{what} failed for {', '.join(names)}; {len(results)} succeeded"
+
+        # Workers of one class mostly fail alike, so each type of error is spelled out once.
+        first_of_type: dict[type, str] = {}
+        for to, error in errors.items():
+            if message := one_line(str(error or "").removeprefix(f"{what} to {to}: ")):
+                first_of_type.setdefault(type(error), f"; {to}: {message}")
+        super().__init__(text + "".join([*first_of_type.values()][: self._NAMES_MAX]))
 
 
 class NotRestarted(CallTimeout, NoProcess):
@@ -141,13 +161,14 @@ class NodeDown(OtpError):
     If `sent` is False, the request was not sent. Otherwise it may have been processed.
     """
 
-    def __init__(self, *, what: str, to: str, node: str, sent: bool = True) -> None:
+    def __init__(self, *, what: str, to: str, node: str, sent: bool = True, why: str = "") -> None:
         self.what, self.to, self.node, self.sent = what, to, node, sent
         lost = (
             f"connection to node {node} lost before the reply; the request may have been processed"
         )
         absent = f"node {node} is not connected; the request was not sent"
-        super().__init__(f"{what} to {to}: {lost if sent else absent}")
+        text = f"{what} to {to}: {lost if sent else absent}"
+        super().__init__(f"{text}: {why}" if why else text)
 
 
 class Disconnected(OtpError):
@@ -281,7 +302,9 @@ class SupervisorError(OtpError):
         self.reason, self.detail = reason, detail
         operation = f"{request} {child}" if child else request
         problem = f"{reason}: {detail}" if detail else REFUSALS.get(reason, reason)
-        super().__init__(f"{operation} at {supervisor}: {problem}")
+        # An upgrade concerns the whole node, so the request's name would explain nothing.
+        is_general = reason == phrases.UPGRADING
+        super().__init__(problem if is_general else f"{operation} at {supervisor}: {problem}")
 
 
 class Unexpected(OtpError, AssertionError):
@@ -310,6 +333,17 @@ class Stop(Exception):
     def __init__(self, reason: str = "normal") -> None:
         self.reason = reason
         super().__init__(reason)
+
+
+class WrongVersion(OtpError):
+    """The version of otp on the `node` is more than one release from `ours`. Nothing was sent."""
+
+    def __init__(self, *, node: str, ours: str, step: str) -> None:
+        self.node, self.ours, self.step = node, ours, step
+        super().__init__(
+            f"the node runs otp {node} and this is {ours}, which are more than one release apart; "
+            f"{step}"
+        )
 
 
 class NotRunning(OtpError):

@@ -19,7 +19,6 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from otp.core import script
-from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.script import MAIN, Program
 
 Place = tuple[str, str]
@@ -112,7 +111,7 @@ def reduce_sentinel(value: object) -> Any:
         known[value] = places_of(value, script.current())
     if not known[value]:
         return NotImplemented
-    return reduce_newer(_find_sentinel, (known[value],), older=functools.partial(object))
+    return _find_sentinel, (known[value],)
 
 
 def _find_sentinel(places: list[Place]) -> Any:
@@ -130,7 +129,7 @@ def _find_sentinel(places: list[Place]) -> Any:
 def reduce_import(program: Program, path: str, value: Any, places: list[Place]) -> tuple[Any, ...]:
     """Returns how to set a variable that has arrived only as the reason why it cannot be sent."""
     arguments = program.id, path, places, type(value).__qualname__
-    return reduce_newer(_offer_variable, arguments, older=functools.partial(tuple))
+    return _offer_variable, arguments
 
 
 def _offer_variable(id: str, path: str, places: list[Place], kind: str) -> None:

@@ -23,6 +23,7 @@ import msgspec
 
 from otp.core import msgpack_check, pickling
 from otp.core.errors import OtpError
+from otp.core.imports import late_imports
 from otp.core.pickled import Pickled
 
 LINKED_MAX = 20
@@ -31,6 +32,8 @@ TEXT_CHARS_MAX = 64 * 1024
 """Longer texts and tracebacks are cut in a description."""
 FIELD_BYTES_MAX = 1024 * 1024
 """A description leaves out larger fields."""
+REPORTS_MAX = 16
+"""How many reported causes of a failed import are remembered."""
 _IMMUTABLE_TYPE = 1 << 8
 """The flag of the classes that are written in C."""
 _PYDANTIC = ("pydantic_core._pydantic_core", "ValidationError")
@@ -51,7 +54,6 @@ class Raised(msgspec.Struct, omit_defaults=True):
     not plain. `members` are those of an exception group. msgpack turns tuples into lists, so
     `tuples` says which were tuples, by their positions in `_sequences([arguments, fields])`.
     `objects` has the fields that are not plain, and such arguments under the name "args".
-    Older nodes ignore `tuples`, `validation` and `objects`.
     """
 
     classes: list[tuple[str, str]]
@@ -69,11 +71,6 @@ class Raised(msgspec.Struct, omit_defaults=True):
     validation: Validation | None = None
     objects: dict[str, bytes] = {}
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        # A program of 0.3.0 unpickles a task's exception by position, and knows no `objects`.
-        fields = msgspec.structs.astuple(self)
-        return Raised, fields if self.objects else fields[:-1]
-
 
 def text_of(error: BaseException) -> str:
     """Returns the text of an exception, also if its `__str__` is broken."""
@@ -84,12 +81,22 @@ def text_of(error: BaseException) -> str:
 
 
 def _import_tagged() -> Any:
-    """Imports `values.tagged`, which few processes need. A failure must not hide the exception."""
+    """Returns `values.tagged`, or None after reporting why it cannot be imported.
+
+    Raising that error would replace the exception that is on its way.
+    """
     try:
-        from otp.values import tagged
-    except ImportError, OSError:  # such as too many open files
+        return late_imports.tagged_loader()
+    except (ImportError, OSError) as error:  # such as too many open files
+        _report_lost_attributes(f"{type(error).__name__}: {error}")
         return None
-    return tagged
+
+
+@functools.lru_cache(maxsize=REPORTS_MAX)  # each cause is reported once
+def _report_lost_attributes(cause: str) -> None:
+    text = "otp: exceptions from or to other processes keep only their plain attributes"
+    with suppress(OSError, ValueError):  # stderr is closed
+        print(f"{text}, since otp cannot load its encodings: {cause}", file=sys.stderr)
 
 
 def _encodable(text: str) -> str:
@@ -243,7 +250,7 @@ def _pickle(error: BaseException, fields: dict[str, Any]) -> bytes:
 def _dumps(value: Any) -> bytes:
     """Pickles a value. Returns b"" if it cannot be pickled, or not unpickled.
 
-    A handle is left out too: an older caller would lose the whole exception for it.
+    A value with a handle is left out too, since a handle cannot reach every caller.
     """
     try:
         packed = pickling.refer(value)[0]

@@ -5,12 +5,11 @@ The log, `otp events`, `otp top`, the metrics and the tests all read the same st
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from otp.core import phrases
-from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason, reduce_with_optional
+from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason
+from otp.core.text import escape_controls
 
 
 class Report(msgspec.Struct, frozen=True, tag=True):
@@ -35,9 +34,6 @@ class ChildStarted(Report, frozen=True):
     restarts: int = 0
     start_method: str = ""
     start_reason: str = ""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return reduce_with_optional(self, "start_method", "start_reason")
 
 
 class ChildExited(Report, frozen=True):
@@ -113,9 +109,6 @@ class MessagesDropped(Report, frozen=True):
     text: str = ""
     undeliverable: bool = False
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return reduce_with_optional(self, "undeliverable")
-
 
 class PeerUp(Report, frozen=True):
     """Another node connected; `path` is its name."""
@@ -129,9 +122,6 @@ class PeerDown(Report, frozen=True):
 
     text: str = ""
     is_attempt: bool = False
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return reduce_with_optional(self, "is_attempt")
 
 
 class StrangerRejected(Report, frozen=True):
@@ -214,10 +204,7 @@ def report_text(report: Report) -> str:
 
     Control characters are escaped: an exit reason, for example, can have any text.
     """
-    text = _text(report)
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
+    return escape_controls(_text(report))
 
 
 def _text(report: Report) -> str:

@@ -30,7 +30,7 @@ MAIN = "__main__"
 DELETED = b""
 """The data of an attribute that the program has deleted."""
 CENSUS = "<scripts>"
-"""The path of a variable whose text is a `census`. Older workers ignore it."""
+"""The path of a variable whose text is a `census`."""
 ANCHOR = "__otp_script_"
 """Begins the name of the variable by which a replaced script keeps its `Program` alive."""
 
@@ -98,8 +98,6 @@ class Program:
     """Watches `copies`, once there are any."""
     has_run_here = False
     """True for a copy that the top level of the script has filled. No pickle changes it either."""
-    is_forked = False
-    """True for a copy that a worker has inherited from the program. It has also run here."""
     is_quiet = False
     """True while an executor with a quiet snapshot starts its node, which has another snapshot."""
 
@@ -169,7 +167,7 @@ class Program:
         if replaced := {
             new.path.rpartition(".")[2] for new in changed if new.path in self.versions
         }:
-            from otp.core.script_caches import clear_outdated  # few workers need it
+            from otp.core.script_loading.script_caches import clear_outdated  # few workers need it
 
             clear_outdated(self.variables, replaced)
 
@@ -254,9 +252,7 @@ class Program:
             if why is not None:
                 raise TypeError(unsent_text(name, why)) from None
             text = f"the program has no global variable {name!r}"
-            if self.is_forked:
-                text += " in its workers, which were forked earlier; define it before the pool"
-            elif self.has_run_here:
+            if self.has_run_here:
                 text += " in its workers; with run_script=True, define it above the guard"
                 text += ", or use fork=True instead"
             raise AttributeError(text) from None
@@ -343,7 +339,7 @@ class Unpickler(pickle.Unpickler):
                 return imported
         found = super().find_class(module, name)
         if (module, name) in _CLASS_SETTERS:
-            from otp.core.local_classes import set_foreign_state
+            from otp.core.script_loading.local_classes import set_foreign_state
 
             return partial(set_foreign_state, found)
         return found
@@ -367,9 +363,17 @@ _CLASS_SETTERS = frozenset(
     }
 )
 """Functions by which a pickle can change a class. They are replaced here, and not in the pickle,
-so that the results of older workers are covered too."""
+so that it does not matter who made the pickle."""
 _SAFE_MODULES = frozenset(
-    {"cloudpickle.cloudpickle", "otp.core.script_pickler", "otp.core.hints.reducers"}
+    {
+        "cloudpickle.cloudpickle",
+        "otp.core.class_hooks",
+        "otp.core.hints.reducers",
+        "otp.core.module_objects",
+        "otp.core.script_pickler",
+        "otp.core.script_subclasses",
+        "otp.core.submodules",
+    }
 )
 """Modules that start no threads when they are imported."""
 
@@ -562,15 +566,6 @@ def enter(id: str = "") -> None:
     modules = [get(id).module] if id else [one.module for one in _known()]
     if module := next(filter(None, modules), None):
         sys.modules[MAIN] = module
-
-
-def inherit(id: str, module: ModuleType) -> None:
-    """Lets references to a program lead to the module that this fork of it already has."""
-    program = Program(id, vars(module), module)
-    program.has_run_here = True
-    program.is_forked = True
-    swap({id: program})
-    enter(id)
 
 
 def leave(id: str) -> None:

@@ -24,7 +24,6 @@ import threading
 import types
 import typing
 import weakref
-from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType
@@ -35,7 +34,7 @@ import cloudpickle
 import msgspec
 from cloudpickle import cloudpickle as by_value
 
-from otp.core import class_hooks, ctypes_classes, local_classes, pickled, script
+from otp.core import class_hooks, ctypes_classes, pickled, script
 from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
@@ -47,12 +46,9 @@ from otp.core.module_objects import (
 )
 from otp.core.pickled import Reduced
 from otp.core.reducers.lazy_imports import LAZY_IMPORT, reduce_lazy
-from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.reducers.random_generators import GENERATORS, reduce_generator
 from otp.core.script import MAIN, Need, Program
-
-# A process that loaded 0.7.0 before an upgrade on disk lacks the faster class. Delete in 0.11.0.
-_Chain = getattr(pickled, "ReducerChain", ChainMap)
+from otp.core.script_loading import local_classes
 
 _NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")
 """Caches of a class, and the code of its annotations, which are sent as values instead."""
@@ -127,7 +123,7 @@ _NAME = re.compile(r"[^\W\d]\w*")
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
     """Pickles a value with references to the global variables of scripts."""
 
-    dispatch_table: ClassVar[Any] = _Chain(
+    dispatch_table: ClassVar[Any] = pickled.ReducerChain(
         {
             CodeType: _reduce_code,
             WeakKeyDictionary: _reduce_weak_keys,
@@ -235,8 +231,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             _, head = _reduce_class(cls)
             if class_hooks.has_module_hooks(cls):
                 hooks = _with_hooks(cls, head, self)
-        older = functools.partial(by_value._make_skeleton_class, *skeleton)
-        return reduce_newer(_make_local_class, (skeleton, head, hooks), older=older)
+        return _make_local_class, (skeleton, head, hooks)
 
     def _with_late_state(self, obj: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
         """Lets a subclass postpone a state that is not needed while the pickle is loaded."""
@@ -553,8 +548,7 @@ class VariablePickler(Pickler):
             reduced: Any = self._with_late_state(value, _reduce_class(value))
             if reduced[0] is _make_class and class_hooks.has_module_hooks(value):
                 arguments = _with_hooks(value, reduced[1], self)
-                older = functools.partial(_make_class, *reduced[1])
-                reduced = reduce_newer(class_hooks.create_with_hooks, arguments, older=older)
+                reduced = class_hooks.create_with_hooks, arguments
         elif isinstance(value, type) and value.__flags__ & _IMMUTABLE_TYPE:
             reduced = _reduce_native_class(value)
         elif type(value) in (int, float, complex, str, bytes, bool, tuple, types.NoneType):
@@ -591,8 +585,7 @@ _IMMUTABLE_TYPE = 1 << 8
 def _reduce_native_class(cls: type) -> tuple[Any, ...]:
     """A class like `type({}.keys())` has no importable name, and its methods cannot be copied."""
     _, head = _reduce_class(cls)
-    older = functools.partial(_make_class, *head)
-    return reduce_newer(_find_native_class, (cls.__module__, head), older=older)
+    return _find_native_class, (cls.__module__, head)
 
 
 def _find_native_class(module: str, head: tuple[Any, ...]) -> Any:

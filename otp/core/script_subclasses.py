@@ -18,7 +18,6 @@ from weakref import ref
 from otp.core import script
 from otp.core.imports.importer import is_importable
 from otp.core.module_objects import say_once
-from otp.core.reducers.older_receivers import reduce_newer
 from otp.core.script import MAIN, Program
 from otp.core.script_pickler import is_from_script, is_library, names_in
 
@@ -169,7 +168,7 @@ def announce_missing(name: str, error: Exception) -> None:
 def reduce(program: Program, variables: list[Any], classes: list[bytes]) -> tuple[Any, ...]:
     """Returns how to load pickled subclasses, and the variables that only they need."""
     arguments = program.id, [*map(tuple, variables)], classes
-    return reduce_newer(_load, arguments, older=functools.partial(tuple))
+    return _load, arguments
 
 
 # ---------------------------------------------------------------- in the receiver

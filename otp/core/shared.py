@@ -37,8 +37,7 @@ def share[T](value: T) -> T:
 
     These are copied after all: values below 320 KiB, masked arrays, arrays of objects, the `args`
     of a child, a state that is handed over, a script's global variables, arguments bound with
-    `functools.partial`, messages to or from version 0.2.0, and values shared by a process that is
-    short of file descriptors.
+    `functools.partial`, and values shared by a process that is short of file descriptors.
     """
     return cast(T, value if isinstance(value, Shared) else Shared(value))
 
@@ -73,7 +72,7 @@ class Shared:
         return self
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
-        # This names nothing that version 0.2.0 lacks, so its nodes and clients can unpickle it.
+        # The file travels as one buffer, and the receiver cuts the value's parts out of it.
         has_buffers = operator.index(protocol) >= 5
         contents = pickle.PickleBuffer(self._view) if has_buffers else bytearray(self._view)
         view = Reduced(memoryview, (contents,))

@@ -10,12 +10,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from functools import partial
 from types import ModuleType
 from typing import Any
 
 from otp.core import script
-from otp.core.reducers.older_receivers import reduce_newer
 
 
 def mentioned(values: Iterable[Any], names: Collection[str]) -> list[str]:
@@ -47,7 +45,7 @@ def _variables(module: Any) -> dict[str, Any]:
 
 def reduce_import(name: str) -> tuple[Any, ...]:
     """Returns how to pickle the import of a submodule."""
-    return reduce_newer(_offer, (name,), older=partial(tuple))
+    return _offer, (name,)
 
 
 def _offer(name: str) -> None:

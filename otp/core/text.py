@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
@@ -66,6 +66,40 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
     near = difflib.get_close_matches(word, list(known), n=1)
     return f"; did you mean {near[0]!r}?" if near else ""
+
+
+def without_colours(text: str) -> str:
+    """Returns a text without its ANSI colours."""
+    return re.sub(r"\033\[[0-9;]*m", "", text)
+
+
+_WITHOUT_WIDTH = "\u200c\u200d"
+
+
+def width_of(text: str) -> int:
+    """Returns how many columns a text takes. Its only control characters may be colours."""
+    text = without_colours(text)
+    if text.isascii():
+        return len(text)
+    import unicodedata  # no worker needs it
+
+    visible = [char for char in text if not (unicodedata.combining(char) or char in _WITHOUT_WIDTH)]
+    return len(visible) + sum(unicodedata.east_asian_width(char) in "WF" for char in visible)
+
+
+def aligned(
+    rows: Sequence[Sequence[str]], right: Container[int] = (), gap: str = "  "
+) -> list[str]:
+    """Returns the lines of a table. `right` has the columns that are aligned to the right."""
+    widths = [max(map(width_of, column)) for column in zip(*rows, strict=True)]
+    lines = []
+    for row in rows:
+        cells = []
+        for column, cell in enumerate(row):
+            padding = " " * (widths[column] - width_of(cell))
+            cells.append(padding + cell if column in right else cell + padding)
+        lines.append(gap.join(cells).rstrip())
+    return lines
 
 
 INFINITY = "infinity"
@@ -222,10 +256,56 @@ TEXT_CHARS_MAX = 200
 """Longer reasons of an exit are cut; `otp events` shows them in full."""
 
 
+_ORDINARY = frozenset(
+    "\u00a0\u1680\u202f\u205f\u3000\u00ad\u200c\u200d" + "".join(map(chr, range(0x2000, 0x200B)))
+)
+"""Spaces and joiners that French, Japanese or Persian text needs, but `str.isprintable` rejects."""
+_INVISIBLE = frozenset("\u061c\u200e\u200f\u200b\u2060\ufeff")
+"""Marks in ordinary Hebrew, Arabic or Thai text. It reads well without them, but not with "?"."""
+
+
+def _is_harmless(char: str) -> bool:
+    return char.isprintable() or char in _ORDINARY
+
+
+def without_controls(text: str) -> str:
+    """Replaces each control character by "?". Text in any language stays readable."""
+    if text.isprintable():
+        return text
+    return "".join([c if _is_harmless(c) else "?" for c in text if c not in _INVISIBLE])
+
+
+def escape_controls(text: str) -> str:
+    """Writes each control character as Python does in a string."""
+    if text.isprintable():
+        return text
+    return "".join([c if _is_harmless(c) else repr(c)[1:-1] for c in text])
+
+
+def json_for_terminal(line: str) -> str:
+    """Escapes the control characters that JSON allows in its strings. The value stays the same."""
+    if line.isprintable():
+        return line
+    import json  # no worker needs it
+
+    # Only between two values can JSON have a raw tab or carriage return.
+    spaced = line.replace("\t", " ").replace("\r", " ")
+    return "".join([c if _is_harmless(c) else json.dumps(c)[1:-1] for c in spaced])
+
+
+def shell_word(word: str) -> str:
+    """Quotes a path or a name for a suggested command, if a shell would change it.
+
+    `shlex.quote` would also quote letters beyond ASCII, which no shell treats specially.
+    """
+    if re.fullmatch(r"[\w@%+=:,./\x80-\U0010ffff-]+", word):
+        return word
+    return "'" + word.replace("'", "'\\''") + "'"
+
+
 def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
     """Makes text from outside safe for a terminal: one line, no control characters."""
-    words = " ".join(text.split())
-    printable = "".join(c if c.isprintable() else "?" for c in words)
+    printable = without_controls(" ".join(text.split()))
     if chars_max is None or len(printable) <= chars_max:
         return printable
     return printable[: chars_max - 3] + "..."

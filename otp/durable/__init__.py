@@ -28,6 +28,8 @@ state/           the table of a shard, and the commands that change it (pure)
 runner           runs one method on an object that it decodes for this call
 classes/         the fields and versions of a class, and how a state is encoded
 deferred_sender  sends the calls of `self.otp.later`
+answers          reads how such a call has ended
+job_runs         takes over, watches and cancels the calls that go to actors and pools
 error_tracking   reports failures that no caller sees
 reporter         calls the error tracker, whose hook may end the process
 rows             all that is stored in a log, or sent between the processes
@@ -41,4 +43,5 @@ fit_record       the saved result of that check (pure)
 missing/         distinguishes missing data from a first start
 backup/          backups, exports and imports
 testing          runs all of this in the process of a test
+previous_release what the nodes of the previous release need
 """

@@ -8,16 +8,18 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from otp.client.keys import CountShards
+from otp.client.calls.keys import CountShards
 from otp.copies.copy_server import CopyServer
 from otp.core import codec
 from otp.core.errors import Overloaded
 from otp.core.messages import Via, parse_via, wire_address
-from otp.core.protocol.frames import CALL, ERROR, SAVED, Envelope
+from otp.core.protocol.frames import CALL, ERROR, PICKLE, SAVED, Envelope
 from otp.core.tree import FRONT
+from otp.durable.answers import attempt_of
 from otp.durable.error_tracking import trace_in_sender
+from otp.durable.job_runs import JobRuns
 from otp.durable.reporter import HeldReport
-from otp.durable.rows import LATER_ID, Later
+from otp.durable.rows import Later
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.state.attempt import Attempt
 from otp.durable.state.receipts import CallNumbers
@@ -27,21 +29,33 @@ FAILURES_BETWEEN_LOGS = 60
 """A call that keeps failing is logged again after so many attempts: about once an hour."""
 FAILURES_LOGGED = 5
 """A deferred call is logged when it has failed so often. A restart causes fewer failures."""
+_RETURNED = Attempt()
 
 
 class _LaterCall(PendingCall):
     """A deferred call. Its result is not decoded."""
 
-    __slots__ = ("has_raised",)
+    __slots__ = ("_attempt",)
 
-    def __init__(self, ref: int, to: str, later: Later, then: Callable[[_LaterCall], None]) -> None:
-        super().__init__(ref, to, later, later.timeout, lambda *_: then(self))
-        self.has_raised = False
+    def __init__(
+        self, ref: int, to: str, later: Later, seconds: float, then: Callable[[_LaterCall], None]
+    ) -> None:
+        super().__init__(ref, to, later, seconds, lambda *_: then(self))
+        self._attempt: Attempt | None = None
+
+    @property
+    def attempt(self) -> Attempt:
+        """How the call has ended."""
+        return self._attempt or (_RETURNED if self.error is None else Attempt(self.error))
 
     def answered(self, answer: Envelope) -> None:
+        later = self.request
         if answer.kind == ERROR:
             failure = codec.decode_failure(answer.body)
-            self.error, self.has_raised = Attempt.of(failure, wire_address(self.to))
+            self._attempt = attempt_of(failure, later.to or wire_address(self.to))
+        elif later.then:
+            is_plain = answer.codec != PICKLE
+            self._attempt = Attempt(result=bytes(codec.contents(answer.body)) if is_plain else b"")
         self.settle()
 
 
@@ -64,32 +78,49 @@ class DeferredSender:
         self._copy = copy
         self._numbers = numbers
         self._group = group
+        self._jobs = JobRuns(server, copy, group, self._post)
         self._counted = {group}  # the children whose number of shards was asked for
         copy.outbox.divide(group, shards)
         numbers.shards[group] = shards
 
-    def send_due(self) -> None:
-        """Sends the calls that are due now."""
+    def send_due(self) -> float:
+        """Sends the calls that are due now. Returns the seconds until it has more to do."""
         while self._numbers.to_count:
             if (child := self._numbers.to_count.pop()) != self._group:
                 self._counted.discard(child)  # it may have been restored with another number
                 self._count_shards(child)
+        self._jobs.find_earlier_runs()
+        self._jobs.cancel_withdrawn()
         for later in self._copy.due_calls(time.time()):
-            self._call_later(later)
+            if later.is_job:
+                self._jobs.send(later)
+            else:
+                self._call_key(later)
+        return min(self._jobs.watch(), self._copy.outbox.seconds_to_wait(time.time()))
 
-    def _call_later(self, later: Later) -> None:
-        process = self._server._process
+    def _call_key(self, later: Later) -> None:
         to = later.to or wire_address(Via(self._group, later.key))
-        if LATER_ID.encode() in later.body and (via := parse_via(to)) is not None:
+        if (via := parse_via(to)) is not None:
             self._count_shards(via.group)
-        call = _LaterCall(next(process.refs), to, later, self._later_ended)
+        # The row may come from an imported file, or from the log of another node.
+        self._post(later, next(self._server._process.refs), to, later.body, SAVED, later.timeout)
+
+    def _post(
+        self,
+        later: Later,
+        ref: int,
+        to: str,
+        body: bytes,
+        origin: int,
+        seconds: float = codec.TTL_SECONDS_MAX,
+    ) -> None:
+        process = self._server._process
+        call = _LaterCall(ref, to, later, seconds, self._later_ended)
         process.calls.add(call)
-        ttl = codec.ttl_ms(later.timeout)
         try:
-            # The row may come from an imported file, or from the log of another node.
-            process.post(CALL, to, call.ref, later.body, ttl=ttl, origin=SAVED)
+            process.post(CALL, to, ref, body, ttl=codec.ttl_ms(seconds), origin=origin)
         except Overloaded as error:
-            process.calls.pop(call.ref)
+            process.calls.pop(ref)
             call.failed(error)
 
     def _count_shards(self, child: str) -> None:
@@ -108,11 +139,13 @@ class DeferredSender:
                 self._counted.add(child)
 
     def _later_ended(self, call: _LaterCall) -> None:
+        call.callback = None  # it refers to the call, which only the collector could then free
         later = call.request
-        error = call.error
+        error = call.attempt.error
+        self._jobs.ended(later)
         if (
             error is not None
-            and trace_in_sender(later, error, has_raised=call.has_raised)
+            and trace_in_sender(later, error, has_raised=call.attempt.has_raised)
             and self._report.wants(later.id)
         ):
             self._unreported.append((call, error))
@@ -135,12 +168,21 @@ class DeferredSender:
 
     def _save_outcome(self, call: _LaterCall) -> None:
         later = call.request
-        error = call.error
+        attempt = call.attempt
+        error = attempt.error
+        failures = self._copy.call_ended(later, time.time(), attempt)
+        if error is None:
+            return
+
         what = f"the call of key {later.key!r} to {call.to}"
-        failures = self._copy.call_ended(later, time.time(), Attempt(error, call.has_raised))
-        if call.has_raised and failures <= 1:
+        if not attempt.is_final(later):
+            fate = "will be retried"
+        else:
+            fate = "has failed" if later.then else "is kept as failed"
+        if attempt.has_raised and failures <= 1:
             text = "".join(traceback.format_exception(error)).rstrip()
-            fate = "will be retried" if later.retry else "is kept as failed"
             self._server.log(f"{what} raised an exception and {fate}: {text}")
-        elif error is not None and failures % FAILURES_BETWEEN_LOGS == FAILURES_LOGGED:
+        elif attempt.is_final(later):
+            self._server.log(f"{what} {fate} after {later.failures + 1} attempts: {error}")
+        elif failures % FAILURES_BETWEEN_LOGS == FAILURES_LOGGED:
             self._server.log(f"{what} will be retried until it is answered: {error}")

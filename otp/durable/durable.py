@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterator
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
+from otp.core.imports.importer import is_durable
 from otp.core.messages import Address
 from otp.durable.classes.fields import default_of, field_problems, fields_of
 from otp.durable.classes.later import LaterServer, Planned, RecordedCall, later_handle
+from otp.durable.classes.outcome import Outcome, name_of_then
 from otp.durable.classes.state import read_object
 from otp.values.type_check import type_problem
 from otp.worker.gen_server import GenServer
@@ -19,14 +21,14 @@ from otp.worker.methods import HOOKS, Hints, Method, functions_of, methods_of
 
 A = TypeVar("A")
 
-VERSION_MAX = 1 << 60
+VERSION_MAX = ATTEMPTS_MAX = 1 << 60
 FIELDS = "otp.fields"
 """Stands for the fields among the annotations of the methods."""
 
 
 def _check_name(function: str, name: object) -> None:
     if not isinstance(name, str):
-        raise TypeError(f"{function}: the name of a timer must be a string, not {name!r}")
+        raise TypeError(f"{function}: the name of a call must be a string, not {name!r}")
     if problem := key_problem("name", name):
         raise ValueError(f"{function}: {problem}")
 
@@ -61,6 +63,7 @@ class DurableContext:
         self.calls = []
         self.cancelled = []
         self._planned: list[Planned] = []
+        self._withdrawn: list[Planned] = []  # cancelled at once, but with a `then`
         self._snapshots: Callable[[], dict[str, object]] = dict  # a shard replaces it
         self._deletion: Deletion | None = None
 
@@ -74,6 +77,8 @@ class DurableContext:
         after: float | timedelta = 0,
         retry: bool = False,
         name: str | None = None,
+        attempts: int | None = None,
+        then: Callable[[Outcome[Any]], object] | None = None,
     ) -> LaterServer: ...
     @overload
     def later(
@@ -85,6 +90,8 @@ class DurableContext:
         after: float | timedelta = 0,
         retry: bool = False,
         name: str | None = None,
+        attempts: int | None = None,
+        then: Callable[[Outcome[Any]], object] | None = None,
     ) -> A: ...
     def later(
         self,
@@ -95,6 +102,8 @@ class DurableContext:
         after: float | timedelta = 0,
         retry: bool = False,
         name: str | None = None,
+        attempts: int | None = None,
+        then: Callable[[Outcome[Any]], object] | None = None,
     ) -> Any:
         """Returns a handle for deferred calls, which are saved together with this method's changes.
 
@@ -104,38 +113,67 @@ class DurableContext:
         it at least once. For a `GenServer`, use `call(request)` on the handle.
 
         With `retry`, a call that raises is repeated until it returns, and undelayed calls to
-        another durable key arrive in order. Without it, such a call is kept as failed. A timer with
-        a `name` replaces this key's earlier timer of that name.
+        another durable key arrive in order. Without it, such a call is kept as failed, as is one
+        that crashes its worker three times.
+
+        A timer or a job, which is a call to an actor, a pool or a server, may have a `name` for
+        `cancel`. It cancels this key's earlier call of that name. A job has two more options:
+
+        - `attempts`: how often it is tried, after exceptions and crashes alike.
+        - `then`: a method of this object that takes an `otp.Outcome`. It runs exactly once, with
+          the result or the final error, unless the key is deleted first.
         """
         if not isinstance(retry, bool):
             raise TypeError(f"later: `retry` is {retry!r}; use True or False")
         if name is not None:
             _check_name("later", name)
+        if attempts is not None and not (type(attempts) is int and 1 <= attempts <= ATTEMPTS_MAX):
+            raise ValueError(f"later: `attempts` is {attempts!r}; use a whole number from 1")
+        if attempts is not None and retry:
+            raise ValueError("later: `retry=True` repeats a call for ever; remove it or `attempts`")
+        if (attempts is not None or then is not None) and is_durable(cls):
+            raise ValueError(
+                f"later: `attempts` and `then` are for actors, pools and servers, but "
+                f"{cls.__name__} is durable; use `retry=True`, and let it call back"
+            )
+        then_name = "" if then is None else name_of_then(then, self)
 
         def note(call: RecordedCall, planned: Planned) -> None:
             if name is not None:
                 self._replace(name)
             self.calls.append(call)
-            self._planned.append(planned._replace(retry=retry, name=name or ""))
+            if retry or name or attempts or then_name:
+                planned = planned._replace(
+                    retry=retry, name=name or "", attempts=attempts or 0, then=then_name
+                )
+            self._planned.append(planned)
 
         return later_handle(cls, to, key, after, note)
 
     def cancel(self, name: str) -> None:
-        """Removes this key's timer with that name, if there is one, when the method returns."""
+        """Cancels this key's timer or job with that name, if any, when the method returns.
+
+        A running `async def` is cancelled, and a plain `def` sees `self.otp.cancelled`, unless its
+        class has `kill_on_cancel`. The job's `then` gets an outcome with `cancelled`.
+        """
         _check_name("cancel", name)
         self._replace(name)
         self.cancelled.append(name)
 
     def _replace(self, name: str) -> None:
-        """Forgets a timer that this very method has set."""
+        """Forgets a call that this very method has made."""
         for index, planned in enumerate(self._planned):
             if planned.name == name:
+                if planned.then:
+                    self._withdrawn.append(planned)
                 del self._planned[index]
                 del self.calls[index : index + 1]  # a unit test may have cleared the list
                 return
 
     def delete(self) -> None:
         """Removes this key and its timers when the method returns. Calls to others are kept.
+
+        Their `then` never runs.
 
         If the method goes on to change a field or set a timer, its call raises TypeError, and
         nothing is saved.

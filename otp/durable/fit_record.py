@@ -16,8 +16,6 @@ Names = frozenset[str]
 
 RENAME_ADVICE = "move or delete the old value with `version` and `upgrade`"
 CHECKING = "its class is being checked against its data"
-CHECKING_WITH_PROTECT = f"{CHECKING}, since it has `protect`"
-"""What the fronts of 0.9.0 and earlier search for."""
 REFUSING = "it runs no call, since"
 """Each refusal of the check begins with this text, or with `CHECKING`."""
 

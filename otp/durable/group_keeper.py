@@ -36,7 +36,7 @@ from otp.copies.directory import QUIET_SECONDS, Directory
 from otp.copies.document_records import DocumentRecords
 from otp.copies.records import CoordinationError
 from otp.copies.store_timeout import StoreTimeout
-from otp.core.errors import Overloaded, Undecodable
+from otp.core.errors import Overloaded
 from otp.core.messages import NODE, Down, Message, Reason, Request
 from otp.core.requests import LeaseSeconds, RootId
 from otp.core.tree import FRONT, ClusterConfig, DurableConfig
@@ -201,10 +201,7 @@ class GroupKeeper(Coordinator):
 
     def _api_seconds_max(self) -> float:
         default = ClusterConfig().lease
-        try:
-            lease: float = self.call(NODE, LeaseSeconds())
-        except Undecodable:  # the node has run since before an upgrade
-            return default
+        lease: float = self.call(NODE, LeaseSeconds())
         return max(default, lease)
 
     # ------------------------------------------------------------ messages

@@ -19,6 +19,7 @@ from otp.copies.store import StoreCorrupt, StoreError
 from otp.copies.store_files import DAMAGED_SUFFIX
 from otp.core.tree import DurableConfig
 from otp.durable.checks.watch import FitWatch
+from otp.durable.cluster.format_monitor import FormatWatch
 from otp.durable.cluster.health import CopyStats, GetStats
 from otp.durable.cluster.version_monitor import VersionWatch
 from otp.durable.cluster.writer_monitor import WriterWatch
@@ -76,7 +77,7 @@ class NoCopy(msgspec.Struct, frozen=True):
 class RunningCopy(msgspec.Struct, kw_only=True):
     """A shard's copy, and the parts that exist only with it.
 
-    A single copy has neither `versions` nor `writer_watch`.
+    A single copy has no `versions`, `formats` or `writer_watch`.
     """
 
     copy: ShardCopy
@@ -89,6 +90,7 @@ class RunningCopy(msgspec.Struct, kw_only=True):
     sender: DeferredSender
     scrubber: Scrubber
     versions: VersionWatch | None
+    formats: FormatWatch | None
     writer_watch: WriterWatch | None
     damage: str = ""
     """Describes the damage to the log that is not repaired yet."""
@@ -146,7 +148,6 @@ class RunningCopy(msgspec.Struct, kw_only=True):
             erased=table.notes.erased,
             scrubbed=self.scrubber.position,
             scrub_problem=self.scrubber.problem,
-            scrubs_fully=True,
             set_aside=quarantined if os.path.exists(quarantined) else "",
         )
 

@@ -98,7 +98,7 @@ class Reporter:
             self._server._process.flush()  # the next method may crash
 
     def _tell(self, process: str, nodes: Sequence[str], report: Reporting) -> None:
-        """Uses calls, since older nodes would log a cast that they do not know."""
+        """Sends a report to a process of this child on each node, and ignores the replies."""
         for suffix in ("", *(f"@{node}" for node in nodes)):
             with suppress(Overloaded):
                 address = f"{self._group}/{process}{suffix}"

@@ -9,13 +9,10 @@ from __future__ import annotations
 
 import msgspec
 
-from otp.client.keys import ListKeys, ListStates
-from otp.core.errors import Undecodable
+from otp.client.calls.keys import ListKeys, ListStates
 from otp.core.messages import Request
 from otp.durable.fit_record import Baseline
 from otp.durable.rows import UserRow
-
-OLDER_NODE = "a node runs an older version of otp; upgrade all nodes first"
 
 
 class OverdueCall(msgspec.Struct, frozen=True):
@@ -120,12 +117,12 @@ class GetVersion(Request[int], frozen=True, tag="otp.GetVersion"):
     """Asks the process of a shard for the version of its class."""
 
 
-class ReadsReceipts(Request[bool], frozen=True, tag="otp.ReadsReceipts"):
-    """Asks whether a shard supports receipts. Version 0.3 and older refuse the request."""
+class GetFormat(Request[int], frozen=True, tag="otp.GetLogFormat"):
+    """Asks the process of a shard for the latest format of a log that it can read."""
 
 
 class Reporting(Request[None], frozen=True, tag="otp.DurableReporting"):
-    """The front or a shard is about to call `sys.excepthook`. Version 0.4 and older refuse it."""
+    """The front or a shard is about to call `sys.excepthook`."""
 
     process: str
     id: str
@@ -213,8 +210,3 @@ Reading = Listing | TakeSnapshot | ReadSnapshot | GetImport
 """The operations that change no row, so their replies need not be saved."""
 TableOperation = Reading | DropCall | SettleFailed | EraseKeys | ImportStep | AcceptClass
 Operation = TableOperation | CompareFields
-
-
-def why_refused(error: Undecodable) -> str:
-    """Returns the reason of a front or shard. An older one only says that the type is invalid."""
-    return OLDER_NODE if "Invalid value 'otp." in error.problem else error.problem

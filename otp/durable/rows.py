@@ -1,7 +1,7 @@
 """The rows in the log of a shard, and the messages between front and shard.
 
 Both are formats that later versions must read. Tags and the order of fields never change. A new
-field comes last and has a default; a new kind of row needs a new format of the folder.
+field comes last and has a default; a new kind of row needs the next `LOG_FORMAT`.
 
 Each row of the user's data names its key, so it can move to another number of shards by itself.
 Times are seconds since 1970.
@@ -15,15 +15,19 @@ from otp.core.messages import Message, Request, replica_number
 from otp.core.protocol.frames import Failure
 from otp.durable.fit_record import FitRecord
 
+LOG_FORMAT = 2
+"""Format 2 adds `JobRow`. A log gets it when all its copies can read it: see `ShardNotes`."""
 VALUE_BYTES_MAX = 1 << 20
 """The limit for a state, for the arguments of a call, and for its answer."""
 LATER_ID, IS_TIMER = "otp.later", "otp.timer"
 """Fields in the body of a `Later` for a durable key: the id for its receiver (see `receipts`), and
 True if that is its own key."""
 RETRY = "otp.retry"
-"""Is in that body only with `retry=True`. Version 0.2 refuses such a call, so it cannot lose it."""
+"""Is in that body only with `retry=True`."""
+IS_OUTCOME = "otp.outcome"
+"""Is in the body of the timer that runs a `then`."""
 NEVER = 253402128000.0
-"""The time of a failed call, in the year 9999. To version 0.2, it is simply not due yet."""
+"""The time of a failed call, in the year 9999, so that it is never due."""
 _LONG_AGO = float(1 << 33)
 """More than any clock is ever wrong, yet small enough to keep microseconds."""
 
@@ -90,7 +94,11 @@ class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """A deferred call that `key` makes at a set time. `timeout` is per attempt, in seconds.
 
     `to` is an address. It is empty for a timer, a call to the key itself. `turn` is its place
-    among the ordered calls from `key` to `to`, or 0. A row never changes under the same id.
+    among the ordered calls from `key` to `to`, or 0.
+
+    Only a job changes under the same id: it counts its `failures` towards `attempts`, or else
+    towards the limit for crashes, and loses `then` when its key is deleted. Its `timeout` only says
+    when an attempt is overdue, since the receiver enforces the limit.
     """
 
     key: str
@@ -105,6 +113,19 @@ class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
     name: str = ""
     error: str = ""
     failed_at: float = 0.0
+    failures: int = 0
+    attempts: int = 0
+    then: str = ""
+
+    @property
+    def is_job(self) -> bool:
+        """Whether it goes to an actor, a pool or a server, and not to a durable key."""
+        if not self.to.startswith("via:"):
+            return bool(self.to)
+        try:
+            return LATER_ID not in split_map(self.body)
+        except ValueError, RecursionError:  # the request for a server may be an array
+            return True
 
     @property
     def has_failed(self) -> bool:
@@ -117,6 +138,13 @@ class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
         return self.at - _LONG_AGO if self.is_undelayed else self.at
 
 
+class JobRow(Later, frozen=True, array_like=True, tag=7):
+    """A job with `name`, `attempts` or `then`, or the timer that runs its `then`.
+
+    A reader of format 1 would ignore those fields, but refuses this tag.
+    """
+
+
 class Answered(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Removes a `Later`: it was answered, or it is a timer of a deleted key."""
 
@@ -125,7 +153,7 @@ class Answered(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class ShardNotes(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The facts about the shard as a whole. This is the only row that version 0.2 always keeps."""
+    """The facts about the shard as a whole."""
 
     file: str
     """The hash of the last imported file."""
@@ -143,10 +171,12 @@ class ShardNotes(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The version of the class that all copies are known to have."""
     fit: FitRecord = FitRecord()
     """The last check of the class against the rows."""
+    format: int = 1
+    """The `LOG_FORMAT` that all copies are known to read."""
 
 
-Row = State | Session | Remembered | Mark | Later | Answered | ShardNotes
-UserRow = State | Remembered | Later
+Row = State | Session | Remembered | Mark | Later | JobRow | Answered | ShardNotes
+UserRow = State | Remembered | Later | JobRow
 """The rows that belong to a key."""
 Fields = dict[str, msgspec.Raw]
 
@@ -157,7 +187,7 @@ _decode_state = msgspec.msgpack.Decoder(Fields | tuple[int, Fields]).decode
 
 
 def join_state(version: int, fields: Fields) -> bytes:
-    """Encodes a state. After version 1 it is a pair, since otp 0.2 would misread a map."""
+    """Encodes a state. It is a pair if the version of its class is above 1."""
     return encode(fields if version == 1 else (version, fields))
 
 

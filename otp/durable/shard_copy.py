@@ -57,7 +57,7 @@ class ShardCopy(LogCopy):
         first = store.state().first.position
         # Followers take over without reading the log, and a shorter one would mean more refills.
         self.table = Table(first, remember, host.clock_ms() / 1000, trims_early=not is_shared)
-        self.outbox = Outbox(self.table, clock)
+        self.outbox = Outbox(self.table, clock, methods.decode)
         self._clock, self._stood_still = clock, 0.0
         super().__init__(
             key=key,
@@ -115,10 +115,9 @@ class ShardCopy(LogCopy):
 
     def call_ended(self, later: Later, now: float, attempt: Attempt) -> int:
         """Returns how often a call has failed. Only a writer can save that it was answered."""
-        if not (attempt.is_final(later) and self.commands.writes):
+        if not self.commands.writes:
             return self.outbox.repeat(later, attempt.problem)
-        self.outbox.answered(later, now, attempt.problem)
-        return 0
+        return self.outbox.ended(later, now, attempt)
 
     # ------------------------------------------------------------ the log
 

@@ -107,11 +107,11 @@ class SingleKeeper(Coordinator):
         except CoordinationError as error:
             refuse(config, f"{RECORDS_FILE}: {error.problem}", _remedy(error))
         data.save()
-        # Versions up to 0.3.0 write no id, and remove it. Such a folder is certainly not new.
-        is_older = not data.layout.id
-        if is_older:
+        # A data folder that 0.3.0 or earlier wrote last has no id. It is certainly not new.
+        lacks_id = not data.layout.id
+        if lacks_id:
             data.try_to_save(id=token_hex(8))
-        data.compare(data.layout.id, is_trusted=is_older)
+        data.compare(data.layout.id, is_trusted=lacks_id)
         for number in range(config.shards):  # the shards may be waiting
             self.send(f"{self._child}/{number}", StartCopy(log_key(number, config.shards)))
 

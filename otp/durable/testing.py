@@ -14,10 +14,12 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from otp.core import codec
+from otp.core.errors import Undecodable
 from otp.core.imports.importer import is_actor, is_durable
-from otp.core.messages import Address, parse_via
-from otp.core.protocol.frames import CALL, MSGPACK, Failure
+from otp.core.messages import Address, Reason, parse_via
+from otp.core.protocol.frames import CALL, MSGPACK, PICKLE, Failure
 from otp.core.system import extras
+from otp.durable.answers import attempt_of
 from otp.durable.checks.checking import ClassCheck, ReceiverCheck, receiver_of
 from otp.durable.requests import OverdueCall, PendingTimer
 from otp.durable.rows import Answer, Call, Later, decode_row
@@ -27,7 +29,7 @@ from otp.durable.state.commands import ShardCommands
 from otp.durable.state.operations import described, pending_timers
 from otp.durable.state.outbox import Outbox
 from otp.durable.state.table import Table
-from otp.worker.gen_server import GenServer
+from otp.worker.gen_server import GenServer, NoReply
 from otp.worker.handles import Handle, HandleOwner, Invocation
 from otp.worker.methods import Method, load_call, methods_of
 
@@ -59,7 +61,7 @@ class _Shard:
         self.table = Table(0, REMEMBER_SECONDS, clock())
         self._runner = _CountingRunner(cls, path, NoLimits())
         self.commands = ShardCommands(self.table, self._runner, clock)
-        self.outbox = Outbox(self.table, clock)
+        self.outbox = Outbox(self.table, clock, self._runner.decode)
 
     def compare(self, data: bytes, is_call: bool) -> tuple[set[str], set[str]]:
         try:
@@ -219,7 +221,7 @@ class DurableKit:
 
     @property
     def failed(self) -> list[OverdueCall]:
-        """The calls that have raised without `retry`: `key`, `to`, `method`, `error` and more."""
+        """The calls that have failed without a `then`: `key`, `to`, `method`, `error` and more."""
         tables = [shard.table for shard in self._shards.values()]
         return [described(table, one.key, one.id) for table in tables for one in table.calls.failed]
 
@@ -257,22 +259,27 @@ class DurableKit:
             if not due:
                 return
             for path, call in due:
-                to = call.to or f"via:{path}:{call.key}"
-                attempt = Attempt.of(self._deliver(to, call), to)
-                if attempt.is_final(call):
-                    self._shards[path].outbox.answered(call, self.now, attempt.problem)
-                else:
-                    self._shards[path].outbox.repeat(call, attempt.problem)
+                self._make(path, call)
         raise RuntimeError(f"key {call.key!r} keeps making deferred calls without any delay")
 
-    def _deliver(self, to: str, call: Later) -> Failure | None:
+    def _make(self, path: str, call: Later) -> None:
+        """A job may be cancelled by an earlier call of its round, or while it runs."""
+        shard = self._shards[path]
+        if call.is_job and shard.table.later(call.key, call.id) is None:
+            attempt = Attempt()
+        else:
+            attempt = self._deliver(call.to or f"via:{path}:{call.key}", call)
+        shard.outbox.ended(call, self.now, attempt)
+        shard.table.withdrawn.clear()
+
+    def _deliver(self, to: str, call: Later) -> Attempt:
         path = via.group if (via := parse_via(to)) else to
         if via and path in self._shards:
-            return self._answer(to, call.body).failure
+            return attempt_of(self._answer(to, call.body).failure, to)
         if path not in self._objects:
             raise LookupError(f"key {call.key!r} calls {path!r}; add it to DurableKit(...)")
         with self._at_now():
-            return deliver(self._objects[path], call.body)
+            return deliver(self._objects[path], call)
 
 
 # ---------------------------------------------------------------- receivers
@@ -280,44 +287,63 @@ class DurableKit:
 
 
 class _Sender:
-    """Stands for `otp.From`. Nobody reads the result of a deferred call."""
+    """Stands for `otp.From`."""
 
     error: Exception | None = None
+    value: object = None
 
-    def reply(self, value: object) -> None: ...
+    def reply(self, value: object) -> None:
+        self.value = value
 
     def refuse(self, error: Exception) -> None:
         self.error = error
 
 
-def deliver(receiver: Any, body: bytes) -> Failure | None:
-    """Returns the failure that the receiver's process would have caused."""
+def deliver(receiver: Any, call: Later) -> Attempt:
+    """Returns how the call would have ended in the receiver's process."""
     cls = type(receiver)
     sender = _Sender()
     run: Callable[[], Any]
+    dump: Callable[[Any], tuple[int, bytes]]
     try:
         if issubclass(cls, GenServer):
-            request = codec.decoders(codec.handler_types(cls))[CALL](MSGPACK, body)
+            request = codec.decoders(codec.handler_types(cls))[CALL](MSGPACK, call.body)
             run = partial(receiver.handle_call, request, sender)
+            dump = partial(codec.dump_reply, type(request))
         else:
-            method, arguments = load_call(methods_of(cls), MSGPACK, body)
+            method, arguments = load_call(methods_of(cls), MSGPACK, call.body)
             assert isinstance(method, Method), "`later` refuses streams"
             run = partial(method.run, receiver, arguments)
+            dump = partial(method.dump_result, asked_as=MSGPACK, is_local=False)
     except ValueError as error:
-        return Failure("undecodable", f"{cls.__name__} does not accept it ({error})")
+        problem = f"{cls.__name__} does not accept it ({error})"
+        return attempt_of(Failure("undecodable", problem), call.to)
+
     try:
-        _finish(run())
+        value = _finish(run())
     except receiver.refuses as error:
-        return codec.to_failure(error)
-    except Exception as error:  # its process would crash, and the call would be repeated
-        return Failure("undecodable", f"{cls.__name__} crashed: {type(error).__name__}: {error}")
-    return None if sender.error is None else codec.to_failure(sender.error)
+        sender.error = error
+    except Exception as error:  # its process would crash
+        reason = Reason("crash", f"{type(error).__name__}: {error}")
+        return attempt_of(Failure("serverdown", str(reason), reason, alone=True), call.to)
+    if sender.error is not None:
+        return attempt_of(codec.to_failure(sender.error), call.to)
+    if not call.then:
+        return Attempt()
+
+    try:
+        encoding, body = dump(sender.value if value is NoReply else value)
+    except Undecodable as error:
+        return Attempt(error, has_raised=True)
+    return Attempt(result=b"" if encoding == PICKLE else bytes(codec.contents(body)))
 
 
-def _finish(result: object) -> None:
-    if inspect.iscoroutine(result):
-        import asyncio
-        from concurrent.futures import ThreadPoolExecutor
+def _finish(result: object) -> object:
+    if not inspect.iscoroutine(result):
+        return result
 
-        with ThreadPoolExecutor(1) as thread:  # the test may have a running loop of its own
-            thread.submit(asyncio.run, result).result()
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    with ThreadPoolExecutor(1) as thread:  # the test may have a running loop of its own
+        return thread.submit(asyncio.run, result).result()

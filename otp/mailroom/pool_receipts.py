@@ -44,6 +44,10 @@ class PoolReceipts:
         """Whether further requests have to be refused."""
         return self._count >= CALLS_MAX
 
+    def request_to(self, worker: Endpoint) -> Envelope:
+        """Returns a request of the mailroom itself, with a new ref."""
+        return Envelope(CALL, worker.process, MAILROOM, next(self._refs), 0, 0, SYSTEM, "", REQUEST)
+
     def add(self, request: Envelope, workers: Iterable[Endpoint]) -> list[Envelope] | None:
         """Takes a request. Returns the new queries to send, or None if its answer is due now."""
         waiting = _Waiting(request)
@@ -53,11 +57,9 @@ class PoolReceipts:
             if worker.unconfirmed < WINDOW // 2 or worker.process == request.frm:
                 continue
             if worker not in self._by_worker:
-                ref = next(self._refs)
-                self._by_ref[ref] = self._by_worker[worker] = _Query(worker, worker.unconfirmed)
-                queries.append(
-                    Envelope(CALL, worker.process, MAILROOM, ref, 0, 0, SYSTEM, "", REQUEST)
-                )
+                queries.append(self.request_to(worker))
+                query = _Query(worker, worker.unconfirmed)
+                self._by_ref[queries[-1].ref] = self._by_worker[worker] = query
             self._by_worker[worker].waiting.append(waiting)
             waiting.workers += 1
 

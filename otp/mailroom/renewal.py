@@ -48,7 +48,7 @@ class RenewingTls(Tls):
 
     def refresh(self) -> None:
         """Reads the files if they have changed."""
-        if not self._pem.paths:  # the node began before an upgrade, and would refuse the report
+        if not self._pem.paths:
             return
         versions = [*map(_version_of, self._pem.paths)]  # first, so that no later change is missed
         if versions == self._versions and time.monotonic() < self._retry_at:

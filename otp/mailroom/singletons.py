@@ -45,8 +45,6 @@ from otp.core.protocol.singleton_addresses import (
 from otp.mailroom.endpoint import CallKey, Endpoint, Outbox, call_deadline
 from otp.mailroom.holding import HeldMessages
 
-# An older mailroom may load this file after an upgrade on disk. It has its own network code.
-# Delete in 0.11.0.
 if TYPE_CHECKING:
     from otp.mailroom.network.other_nodes import OtherNodes
 
@@ -139,7 +137,7 @@ class SingletonRoutes:
         self.change(msgspec.structs.replace(self.owners, held={}))
 
     def announce(self, endpoint: Endpoint) -> None:
-        """Tells another node which slots this one holds. Earlier versions ignore the body."""
+        """Tells another node which slots this one holds."""
         body = encode(_announcement(self.owners))
         # Not `Endpoint.send`, which drops a message if the queue is full.
         endpoint.channel.send(encode(Envelope(HEARTBEAT, "", self._node, body=body)))

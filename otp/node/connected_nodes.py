@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from otp.core.messages import Message, NodeLost, NodeUp
+from otp.core.protocol.versions import is_peer_refusal
 from otp.core.reports import PeerDown, PeerUp, Report
 from otp.core.requests import Certificates, Condition
 from otp.core.text import split_host_port
@@ -20,6 +21,8 @@ NODES_MAX = 4_096
 """For how many nodes problems are remembered; the oldest are forgotten first."""
 EXPIRED_SECONDS = 60.0
 """How long a node's expired certificate is reported after the last attempt to connect to it."""
+REFUSED_SECONDS = 600.0
+"""How long `otp status` warns of a node of a distant version, after the last attempt to connect."""
 
 
 def loopback_notes(listen: str, bound_to: str, peers: Mapping[str, str]) -> Iterator[Condition]:
@@ -60,6 +63,14 @@ class ConnectedNodes:
         self.names: set[str] = set()
         self.own_certificates = Certificates()
         self._expired_at: dict[str, float] = {}
+        self._refusals: dict[str, tuple[float, str]] = {}
+
+    def conditions(self) -> Iterator[Condition]:
+        """Yields a warning for each node that was refused for its version."""
+        oldest = time.monotonic() - REFUSED_SECONDS
+        for refused_at, text in self._refusals.values():
+            if refused_at > oldest:
+                yield Condition("refused_node", text)
 
     def certificates(self) -> Certificates:
         """Answers `GetCertificates`."""
@@ -100,6 +111,7 @@ class ConnectedNodes:
         """Report a new connection, and notify the watchers."""
         self._problems.pop(node, None)
         self._expired_at.pop(node, None)
+        self._refusals.pop(node, None)
         self._known.add(node)
         if node not in self.names:
             self.names.add(node)
@@ -116,12 +128,23 @@ class ConnectedNodes:
             del self._problems[next(iter(self._problems))]
         is_new = problem not in problems and len(problems) < PROBLEMS_MAX
         # Any worker or client can send a message to a node that does not exist.
-        if node in self.names or (is_new and node in self._known):
+        is_news = is_new and node in self._known
+        if is_peer_refusal(problem):  # this node has proved its name, even if it is not known
+            is_news = self._note_refusal(node, problem)
+        if node in self.names or is_news:
             self._report(PeerDown(node, time.time(), problem, is_attempt=node not in self.names))
         problems.add(problem)
         if node in self.names:
             self.names.discard(node)
             self._notify(NodeLost(node))
+
+    def _note_refusal(self, node: str, text: str) -> bool:
+        """Remembers a refusal, and returns whether it differs from the last one of this node."""
+        _, last_text = self._refusals.pop(node, (0.0, ""))
+        self._refusals[node] = time.monotonic(), text
+        if len(self._refusals) > NODES_MAX:
+            del self._refusals[next(iter(self._refusals))]
+        return text != last_text
 
     def _notify(self, message: Message) -> None:
         for pid in self._watchers:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import cache
 
 from msgspec.structs import replace
 
 from otp.core.requests import ProcessInfo
 from otp.releases.folders import looks_like_release
+from otp.releases.moved_links import own_paths
 from otp.spec.diff import is_job
 from otp.supervisor.spawner import ChildProcess
 
@@ -22,8 +23,7 @@ def with_folders(rows: list[ProcessInfo], processes: Iterable[ChildProcess]) -> 
     def completed(row: ProcessInfo) -> ProcessInfo:
         if (process := by_pid.get(row.process)) is None:
             return row
-        links = {process.spec.cwd: process.folder, **process.links}
-        before, now = _chosen(links, look_up)
+        before, now = _chosen(process, look_up)
         has_moved = now != before and not is_job(process.spec)  # its next run follows the link
         following = now if has_moved else ""
         return replace(row, folder=process.folder, release_folder=before, next_folder=following)
@@ -32,11 +32,25 @@ def with_folders(rows: list[ProcessInfo], processes: Iterable[ChildProcess]) -> 
 
 
 def _chosen(
-    links: Mapping[str, str], look_up: Callable[[str, str], tuple[str, str] | None]
+    process: ChildProcess, look_up: Callable[[str, str], tuple[str, str] | None]
 ) -> tuple[str, str]:
-    """Prefers a link that has moved."""
-    found = [one for path, target in links.items() if (one := look_up(path, target))]
-    return max(found, key=lambda one: one[0] != one[1], default=("", ""))
+    """Returns where the process's release link led and where it leads now. A moved one wins."""
+    spec = process.spec
+    unmoved = {}
+    for path, target in {spec.cwd: process.folder, **process.links}.items():
+        if (found := look_up(path, target)) is None:
+            continue
+        before, now = found
+        if before != now:
+            return found
+        unmoved[path] = found
+
+    # Tools such as pyenv and SDKMAN! put links to versions into the PATH that every program
+    # inherits. Those say nothing about the program's release.
+    for path, found in unmoved.items():
+        if path == spec.cwd or path in own_paths(spec, process.folder):
+            return found
+    return "", ""
 
 
 def _release_link(path: str, target: str) -> tuple[str, str] | None:

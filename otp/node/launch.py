@@ -3,9 +3,6 @@
 Both need the same modules, and importing them takes longer than all else. So this process imports
 them once and forks the zygote. Then it becomes the node. It reads the configuration, which has the
 authkey, only after the fork.
-
-With `--template PID FD` as the first arguments, the zygote exists already, and FD leads to it. See
-`otp.client.forked_node`.
 """
 
 from __future__ import annotations
@@ -27,18 +24,12 @@ from otp.zygote.zygote import Zygote
 def main() -> None:
     """Forks the zygote, then runs the node in this process."""
     open_standard_streams()
-    is_template = sys.argv[1:2] == ["--template"]
-    if is_template:
-        pid = int(sys.argv[2])
-        ours = socket.socket(fileno=int(sys.argv[3]))
-        del sys.argv[1:4]
-    else:
-        ours, theirs = socket.socketpair()
-        gc.freeze()  # or the garbage collectors of both would search, and so copy, these modules
-        pid = os.fork()
-        if pid == 0:
-            _run_zygote(theirs)
-        theirs.close()
+    ours, theirs = socket.socketpair()
+    gc.freeze()  # or the garbage collectors of both would search, and so copy, these modules
+    pid = os.fork()
+    if pid == 0:
+        _run_zygote(theirs)
+    theirs.close()
 
     gc.disable()  # imports leave hardly any garbage
     from otp.node import node  # only now: the zygote needs none of these modules
@@ -46,7 +37,7 @@ def main() -> None:
 
     gc.freeze()
     gc.enable()
-    node.main(FirstZygote(pid, ours, is_template=is_template))
+    node.main(FirstZygote(pid, ours))
 
 
 def _run_zygote(connection: socket.socket) -> NoReturn:

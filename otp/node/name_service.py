@@ -65,8 +65,8 @@ class NameService:
 
     `send` sends a message to the mailroom, `send_signal` one to a worker that must not miss it.
     `set_peers` replaces the other nodes. `has_worker` says whether a pid is that of a worker here.
-    `will_run` and `places_of` answer those requests. `is_reserved` says whether the keys of a
-    registry belong to a child, so that the worker with a given pid must not take them.
+    `whereis`, `will_run` and `places_of` answer those requests. `is_reserved` says whether the keys
+    of a registry belong to a child, so that the worker with a given pid must not take them.
     """
 
     def __init__(
@@ -82,6 +82,7 @@ class NameService:
         send_signal: Callable[[str, Message], None],
         set_peers: Callable[[dict[str, str]], None],
         has_worker: Callable[[str], bool],
+        whereis: Callable[[Whereis], str | None],
         will_run: Callable[[str], bool],
         places_of: Callable[[str], list[str]],
         is_reserved: Callable[[str, str], bool],
@@ -107,7 +108,7 @@ class NameService:
             LeaseSeconds: lambda *_: lease,
             SeeData: lambda r, _: see_data(r),
             SetPeers: lambda r, _: set_peers(r.peers),
-            Whereis: lambda r, _: addresses.whereis(r.address),
+            Whereis: lambda r, _: whereis(r),
             WillRun: lambda r, _: will_run(r.address),
             PlacesOf: lambda r, _: places_of(r.address),
             Register: self._register,

@@ -120,9 +120,27 @@ def being_retried(root: RunningSupervisor) -> tuple[str, ...]:
     return tuple(f"{inner.path}/" for inner in root.with_descendants() if not inner.has_started)
 
 
-def preloaded_modules(services: WireSupervisor, of_app: tuple[str, ...]) -> tuple[str, ...]:
-    """The modules that the zygote imports before its first fork."""
-    own = (_MODULES.get(child.id, "") for child in services.children)
+def preloaded_modules(
+    config: NodeConfig, services: WireSupervisor, of_app: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Returns the modules that the zygote imports before its first fork.
+
+    They include all that a mailroom or logger needs. After an installation in place, a restarted
+    one could import nothing more, and its crashes would end the node with all programs.
+    """
+    own = [_MODULES.get(child.id, "") for child in services.children]
+    if config.tls is not None:
+        own.append("otp.mailroom.renewal")
+    if config.cluster is not None:
+        own.append("otp.mailroom.singletons")
+
+    # A worker that cannot restart, or serve its first call, may make its supervisor give up.
+    children = (spec for _, spec, _ in walk(config.root) if isinstance(spec, WireChild))
+    if any(child.limits and child.limits.user and child.modules for child in children):
+        own.append("otp.spec.environment")
+    if any(of_app):
+        own += ["otp.worker.call_limits", "otp.worker.direct", "otp.sys"]
+
     modules = dict.fromkeys(("otp.worker.gen_server", *own, *of_app))
     return tuple(name for name in modules if name)
 

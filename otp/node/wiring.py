@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec.structs import replace
 
-from otp.core.cluster import ClusterView
 from otp.core.loop.containment import contained, critical
 from otp.core.loop.reactor import Reactor
 from otp.core.protocol.frames import NodeConfig
@@ -16,15 +15,17 @@ from otp.core.reports import Report, RunSkipped
 from otp.core.requests import Condition, Conditions, UnfinishedLine
 from otp.core.system.kill_switch import Guard
 from otp.core.tree import WireChild
+from otp.core.views.cluster import ClusterView
 from otp.jobs.history import JobHistory
 from otp.node.mailroom import MailroomManager
 from otp.node.requests import RequestHandler
 from otp.releases.folders import NodeFolder
 from otp.supervisor.calls import Respond
+from otp.supervisor.check_command import CheckCommand
 from otp.supervisor.kept import KeptStopped
 from otp.supervisor.observers import TreeObserver
 from otp.supervisor.spawner import ChildProcess, Spawner, SpawnListener
-from otp.supervisor.state_file import StateFile
+from otp.supervisor.state_file import UNNAMED, StateFile
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.supervisor.upcoming import close_unused_ports
 from otp.updates.queue import UpdateQueue
@@ -58,13 +59,6 @@ def _release_manager(
     from otp.updates import added_code, deploy, new_code, release_info  # noqa: F401
 
     return ReleaseManager(config, config.code, reactor, spawner, is_declared)
-
-
-def rollback_hints(config: NodeConfig, releases: ReleaseManager, problem: str) -> list[str]:
-    """Returns advice on how a node that has failed with `problem` gets back to a good release."""
-    from otp.updates.deploy_plan import failed_migration  # `_release_manager` has loaded it
-
-    return releases.memory.hints(failed_migration(config.root, problem))
 
 
 class Parts:
@@ -104,6 +98,7 @@ class Parts:
             folder=NodeFolder.of(config),
             releases=releases,
         )
+        supervisors.file_sizes = dict(config.file_sizes)
         supervisors.settled = lambda: close_unused_ports(supervisors, spawner)
         if releases is not None and config.code is not None:
             from otp.supervisor.releases.generated_sources import GeneratedSources
@@ -215,6 +210,8 @@ class Parts:
         self.supervisors.watch(process)
 
     def output_pipes(self, process: ChildProcess) -> tuple[int, ...]:
+        if isinstance(process.owner, CheckCommand):
+            return process.owner.output_pipes()
         return self._node.output_pipes(process)
 
     def stop_command_spawned(self, command: ChildProcess) -> None:
@@ -233,3 +230,12 @@ class Parts:
 
     def stopping(self, process: ChildProcess) -> None:
         self._node.process_serves(process, serves=False)
+
+
+def other_copy(config: NodeConfig) -> str:
+    """Returns why another user's node keeps this one from starting, or an empty text."""
+    if not config.sole_file:
+        return ""
+    from otp.releases.copy_rule import late_copy  # only a node of `otp run` needs it
+
+    return late_copy(config.sole_file, unnamed=UNNAMED)

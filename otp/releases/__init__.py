@@ -7,4 +7,5 @@ and `moved_links` handle deploys that switch a symbolic link between folders. A 
 parts through `otp.supervisor.releases.manager`. The deploy itself is in `otp.updates`.
 
 `inputs` reads what a release does not save, such as the files that `git` lists, for `comparison`.
+`copy_rule` decides whether another user's node of the same file blocks a start.
 """

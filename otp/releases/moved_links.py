@@ -11,7 +11,7 @@ import functools
 import itertools
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -35,18 +35,13 @@ def links_of(spec: WireChild, folder: str) -> dict[str, str]:
     """Returns the links that a program in this folder names, each with the place it leads to."""
     if spec.kind != "program":
         return {}
-    texts: list[tuple[str, str]] = []
+    paths = _candidates(_texts(spec, _INHERITED), folder)
+    return {path: os.path.realpath(path) for path in paths if os.path.islink(path)}
 
-    def collect(before: str, text: str) -> str:
-        texts.append((before, text))
-        return text
 
-    _with_texts(spec, collect)
-    return {
-        path: os.path.realpath(path)
-        for path in _candidates(tuple(texts), folder)
-        if os.path.islink(path)
-    }
+def own_paths(spec: WireChild, folder: str) -> tuple[str, ...]:
+    """Returns the possible links in the spec itself, without those in the node's variables."""
+    return _candidates(_texts(spec, ()), folder)
 
 
 def pinned(spec: WireChild, folder: str, links: Mapping[str, str]) -> WireChild:
@@ -70,7 +65,7 @@ def pinned(spec: WireChild, folder: str, links: Mapping[str, str]) -> WireChild:
                 done = end
         return "".join((*parts, text[done:]))
 
-    return _with_texts(spec, pin) if moved else spec
+    return _with_texts(spec, pin, _INHERITED) if moved else spec
 
 
 def forget_paths() -> None:
@@ -102,8 +97,24 @@ def _spans(before: str, text: str) -> Iterator[tuple[int, int]]:
                 yield begin, end.start()
 
 
-def _with_texts(spec: WireChild, change: Callable[[str, str], str]) -> WireChild:
-    """Passes every text that may contain a path through `change`, with the word before it."""
+def _texts(spec: WireChild, variables: Sequence[str]) -> tuple[tuple[str, str], ...]:
+    texts: list[tuple[str, str]] = []
+
+    def collect(before: str, text: str) -> str:
+        texts.append((before, text))
+        return text
+
+    _with_texts(spec, collect, variables)
+    return tuple(texts)
+
+
+def _with_texts(
+    spec: WireChild, change: Callable[[str, str], str], variables: Sequence[str]
+) -> WireChild:
+    """Passes every text that may contain a path through `change`, with the word before it.
+
+    That includes these `variables` of the node, if the program inherits them.
+    """
 
     def words(command: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(map(change, ("", *command), command, strict=False))
@@ -114,7 +125,7 @@ def _with_texts(spec: WireChild, change: Callable[[str, str], str]) -> WireChild
     command = words(spec.command)
     env = {}
     of_node = inherited(spec)
-    for name in _INHERITED:
+    for name in variables:
         value = "" if name in spec.env else of_node.get(name, "")
         if value and (changed := change(name, value)) != value:
             env[name] = changed

@@ -16,6 +16,7 @@ from collections.abc import Collection
 import msgspec
 
 READ = 4
+WRITE = 2
 SEARCH = 1
 # The tags of ACL entries, from <linux/posix_acl.h>.
 _USER = 2
@@ -63,11 +64,16 @@ def barriers(path: str, known: dict[str, tuple[Barrier, ...]]) -> tuple[Barrier,
 
 def _own_barrier(path: str, status: os.stat_result) -> tuple[Barrier, ...]:
     needs = SEARCH if stat.S_ISDIR(status.st_mode) else READ
-    try:
-        acl = tuple(struct.iter_unpack("<HHI", os.getxattr(path, "system.posix_acl_access")[4:]))
-    except OSError:  # it has none
-        acl = ()
+    acl = acl_of(path)
     for_everybody = needs * 0o111
     if not acl and status.st_mode & for_everybody == for_everybody:
         return ()
     return (Barrier(needs, status.st_uid, status.st_gid, status.st_mode, acl),)
+
+
+def acl_of(path: str) -> tuple[tuple[int, int, int], ...]:
+    """Returns the entries of a file's ACL, as `Barrier` has them."""
+    try:
+        return tuple(struct.iter_unpack("<HHI", os.getxattr(path, "system.posix_acl_access")[4:]))
+    except OSError:  # it has none
+        return ()

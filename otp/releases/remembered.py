@@ -42,12 +42,19 @@ class History(msgspec.Struct, frozen=True):
     """The folder that the link leads to, and the `earlier` ones, oldest first.
 
     `migrated` names a release whose migrations may have changed the data since those of the current
-    release last passed.
+    release last passed. `skipped`: a rollback or `--no-migrate` has led to the current release, and
+    its migrations have not passed since.
     """
 
     current: Folder
     earlier: tuple[Folder, ...] = ()
     migrated: str = ""
+    skipped: bool = False
+
+    @property
+    def skips_migrations(self) -> bool:
+        """Whether the migrations of the current release only run on request."""
+        return self.skipped or self.migrated not in ("", self.current.path)
 
     def deployed(self, path: str, owner_of: OwnerOf) -> History:
         """Returns the history after a deploy of this folder."""
@@ -66,7 +73,8 @@ class History(msgspec.Struct, frozen=True):
         earlier = self.earlier
         if earlier and earlier[-1].path == path:
             earlier = earlier[:-1]
-        return History(Folder(path, owner_of(path)), earlier, self.migrated or self.current.path)
+        migrated = self.migrated or self.current.path
+        return History(Folder(path, owner_of(path)), earlier, migrated, skipped=True)
 
     def previous(self, owner_of: OwnerOf, advice: Callable[[str], str]) -> str:
         """Returns the folder for a rollback, or "" if there is none. Raises Unusable.

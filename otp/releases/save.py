@@ -26,6 +26,8 @@ SCANS_MAX = 5
 """Attempts to read a project's files while none of them changes."""
 RESCAN_SECONDS = 0.05
 NAME_DIGITS = 8
+THEN_RESTART = ", then restart the node"
+"""Ends the `problem` of a release whose sources could not be saved."""
 
 
 def project_of(
@@ -107,18 +109,21 @@ def save_first(project: Project, run_dir: str) -> Code:
 
     Raises CodeError only if the release folder or the interpreter is missing.
     """
+    # Before an upgrade, the running node may need the very file that is saved here.
+    is_in_use = os.path.isdir(os.path.dirname(store.file_for(run_dir, "any")))
     try:
         code = save(project, run_dir)
         try:
             inputs.write_first(code)
         except OSError as error:
-            with contextlib.suppress(OSError):
-                store.discard(code)
+            if not is_in_use:
+                with contextlib.suppress(OSError):
+                    store.discard(code)
             raise _cannot_save(error, run_dir) from None
         return replace(code, rereads=not project.link)
     except CodeError as error:
         # Removing the cause is not enough: a deploy would have no sources to go back to.
-        code = replace(locate(project), problem=f"{error}, then restart the node")
+        code = replace(locate(project), problem=f"{error}{THEN_RESTART}")
     return code if project.link or project.python else replace(code, path=project.path, links={})
 
 

@@ -34,6 +34,8 @@ class ReleaseTable:
         self.current = first
         self.history: list[Release] = []  # oldest first
         self.pins: dict[str, Release] = {}  # by address; that of the root is empty
+        self.additions: dict[str, Release] = {}
+        """The pins that only exist because a reload has added a child with a new class."""
         self.known = {first.name: first}
 
     def add(
@@ -79,6 +81,22 @@ class ReleaseTable:
         """Whether some child has another release than the current one."""
         return any(release is not self.current for release in self.pins.values())
 
+    @property
+    def has_new_code(self) -> bool:
+        """Whether `--new-code` or `--watch` has given a child other code since the last deploy.
+
+        That is a step of its own for a rollback. An addition is not, since nobody has asked for it.
+        """
+        return any(
+            release not in (self.current, self.additions.get(address))
+            for address, release in self.pins.items()
+        )
+
+    @property
+    def added(self) -> list[str]:
+        """The addresses of the additions that still have the code of their reload."""
+        return [at for at, release in self.additions.items() if self.pins.get(at) is release]
+
     def commit(self, release: Release, *, back: bool = False) -> None:
         """Makes a release that of all children. With `back`, it is the last one in the history."""
         if not back:  # even for the same release, since a deploy may change only specs
@@ -91,6 +109,7 @@ class ReleaseTable:
     def unpin_removed(self, exists: Callable[[str], bool]) -> None:
         """Drops the pins of children that are gone, since a new child may get their address."""
         self.pins = {one: to for one, to in self.pins.items() if not one or exists(one)}
+        self.additions = {address: self.additions[address] for address in self.added}
 
     def in_use(self, running: Iterable[Release]) -> set[Release]:
         """Returns the releases that a start may need. A running worker can start a task."""

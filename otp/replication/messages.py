@@ -187,7 +187,7 @@ class Record(msgspec.Struct, frozen=True):
     same name, never count. Only the record store changes this field."""
     asleep: EntryId | None = None
     """The last entry of the log while it sleeps: it has no writer, and does not change (R18). Each
-    new epoch clears this field. Older versions ignore it."""
+    new epoch clears this field."""
     summary: str = ""
     """What the user of the log knew when it last fell asleep, for lists that start no copy."""
 

@@ -1,8 +1,8 @@
 """Sends a log in parts that suit the link, and each part only once while it is on its way.
 
 Refills, gaps and the fetch of a new writer all use this. The receiver asks for one part at a time.
-It cannot tell a slow part from a lost one, so it repeats its request, and a node of version 0.5.0
-does so every 20 ms. Only the sender knows the size of the part, so it decides when to answer again.
+It cannot tell a slow part from a lost one, so it repeats its request. Only the sender knows the
+size of the part, so it decides when to answer again.
 
 The first part is small, and the next request shows how long it took. Later parts are as large as
 the link carries in about `PART_SECONDS`. A larger one would hold up all other messages on the link,

@@ -71,6 +71,7 @@ def child_problems(place: Place, imports: bool) -> Iterator[LocatedProblem]:
         yield (*where, "stop_command"), text
     yield from command_problems(spec.command, (*where, "command"))
     yield from command_problems(spec.stop_command, (*where, "stop_command"))
+    yield from command_problems(spec.check, (*where, "check"))
     yield from env_problems(spec, where)
     yield from _limits(spec, where, on_this_machine=imports)
     yield from start_problems(spec, where, partial=is_template, imports=imports)
@@ -82,7 +83,7 @@ def child_problems(place: Place, imports: bool) -> Iterator[LocatedProblem]:
         yield from _schedule(spec, where, is_template)
     if spec.success_within is not None or spec.run_timeout is not None:
         yield from _job_limits(spec, where, is_template)
-    if getattr(spec, "recycle", False) is True:  # a running program may have an older `ChildSpec`
+    if spec.recycle is True:
         yield from _recycle(spec, (*where, "recycle"))
     if spec.pool is not None:
         yield from _pool(spec, where, imports)

@@ -3,19 +3,25 @@ r"""The environment of a child: env files, and users by name.
     # a comment; `export` before a name is allowed
     PORT=8080
     GREETING="two words\n"      # double quotes: \n \t \" \\ \$ are escapes
-    PATTERN='as $it $is'
+    URL=http://localhost:${PORT}
+    PATTERN='as ${it} $is'
     KEY="-----BEGIN KEY-----
     MC4CAQAwBQYDK2VwBCIEIJ"     # a value in quotes can have several lines
 
-An unquoted value ends at the end of the line, or at a `#` after a space. Variables in values are
-not expanded. If a name occurs twice, the last value counts, as in a shell.
+An unquoted value ends at the end of the line, or at a `#` after a space. If a name occurs twice,
+the last value counts, as in a shell.
+
+Outside single quotes, `${NAME}` and `${NAME:-default}` stand for a variable that an earlier line
+has set. Any other NAME stays as text, since it may be part of a password, or the program may
+replace it. It is not looked up in the environment: the node and each command read the file, each
+with its own environment. Every other `$` stays too.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -36,7 +42,9 @@ _DOUBLE = re.compile(r'"((?:[^"\\]|\\.)*)"\s*(?:#.*)?', re.DOTALL)
 _OPEN = re.compile(r"""("(?:[^"\\]|\\.)*\\?|'[^']*)""", re.DOTALL)
 _SINGLE = re.compile(r"'([^']*)'\s*(?:#.*)?")
 _COMMENT = re.compile(r"(?:^|\s)#.*")
-_ESCAPE = re.compile(r"\\(.)", re.DOTALL)
+_REFERENCE = r"\$\{(?P<name>[A-Za-z_][A-Za-z0-9_]*)(?:(?P<operator>:?-)(?P<default>[^${}]*))?\}"
+_IN_DOUBLE = re.compile(rf"\\(?P<escaped>.)|{_REFERENCE}", re.DOTALL)
+_IN_UNQUOTED = re.compile(rf"(?<!\\){_REFERENCE}")
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$": "$"}
 
 
@@ -51,19 +59,29 @@ def sources(env_file: Any) -> tuple[EnvSource, ...]:
     return tuple(EnvSource(absolute(file.path), file.required) for file in given)
 
 
-def read_all(files: Iterable[EnvSource], user: UserIds | None = None) -> dict[str, str]:
+def read_all(
+    files: Iterable[EnvSource], user: UserIds | None = None, *, expands: bool = True
+) -> dict[str, str]:
     """Reads several env files; a later one overrides those before it. Raises EnvFileError."""
     variables: dict[str, str] = {}
     for file in files:
-        variables |= read(file.path, user, required=file.required)
+        variables |= read(file.path, user, required=file.required, expands=expands)
     return variables
 
 
-def read(path: str, user: UserIds | None = None, *, required: bool = True) -> dict[str, str]:
+def read(
+    path: str,
+    user: UserIds | None = None,
+    *,
+    required: bool = True,
+    expands: bool = True,
+    warn: Callable[[str], object] = lambda text: None,
+) -> dict[str, str]:
     """Reads the variables of an env file for a child of this `user`. Raises EnvFileError.
 
     The file may be in a folder of this user, whoever has made the links that lead there. Unless
-    it is `required`, it may be missing, but not unreadable or invalid.
+    it is `required`, it may be missing, but not unreadable or invalid. Unless it `expands`,
+    `${NAME}` is plain text, as it is for systemd. `warn` is as for `parse`.
     """
     try:
         with open(open_regular(redirected(path), also=user.uid if user else ROOT), "rb") as stream:
@@ -76,15 +94,21 @@ def read(path: str, user: UserIds | None = None, *, required: bool = True) -> di
         reason = getattr(error, "strerror", None) or error
         raise EnvFileError(f"{path} cannot be read: {reason}") from None
     try:
-        return parse(data.decode("utf-8-sig"), path)
+        return parse(data.decode("utf-8-sig"), path, expands=expands, warn=warn)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise EnvFileError(f"{path}:{line}: this is not UTF-8 text") from None
 
 
-def parse(text: str, file: str) -> dict[str, str]:
-    """Parses the text of an env file. `file` is its name in errors. Raises EnvFileError."""
+def parse(
+    text: str, file: str, *, expands: bool = True, warn: Callable[[str], object] = lambda text: None
+) -> dict[str, str]:
+    """Parses the text of an env file. `file` is its name in errors. Raises EnvFileError.
+
+    `warn` gets each line with a reference that stays as text, without the value: it may be secret.
+    """
     variables: dict[str, str] = {}
+    references = _References(variables, expands=expands)
     lines = enumerate(text.replace("\r\n", "\n").split("\n" if "\n" in text else "\r"), 1)
     for number, line in lines:
         if not line.strip() or line.lstrip().startswith("#"):
@@ -95,23 +119,67 @@ def parse(text: str, file: str) -> dict[str, str]:
         written = match[2]
         while _OPEN.fullmatch(written) and (more := next(lines, None)) is not None:
             written += f"\n{more[1]}"
-        value = _value(written)
+        references.has_kept = False
+        try:
+            value = _value(written, references)
+        except ValueError as error:
+            raise EnvFileError(f"{file}:{number}: {match[1]}: {error}") from None
         if value is None or "\0" in value:
             text = "the quote is not closed, or text follows it"
             raise EnvFileError(f"{file}:{number}: {match[1]}: {text}")
+        if references.has_kept:
+            warn(
+                f"{file}:{number}: {match[1]}: its ${{...}} stays as text, since no earlier line "
+                "of this file sets that name; set it there, or put the value in single quotes"
+            )
         variables[match[1]] = value
     return variables
 
 
-def _value(text: str) -> str | None:
-    """Returns the value on the right side of a line, or None for invalid quotes."""
+class _References:
+    """Replaces `${NAME}` in one file, by the `variables` that it has set so far."""
+
+    def __init__(self, variables: Mapping[str, str], *, expands: bool) -> None:
+        self._variables = variables
+        self._expands = expands
+        self._chars_left = ENV_FILE_BYTES_MAX  # each line could double a value
+        self.has_kept = False
+
+    def expand(self, reference: re.Match[str]) -> str:
+        """Returns the value of a reference. Raises ValueError."""
+        if not self._expands:
+            return reference[0]
+
+        name = reference["name"]
+        if name not in self._variables:
+            self.has_kept = True
+            return reference[0]
+
+        value = self._variables[name]
+        if not value and reference["operator"] == ":-":
+            value = reference["default"]
+
+        self._chars_left -= len(value)
+        if self._chars_left < 0:
+            raise ValueError(f"the references add more than {ENV_FILE_BYTES_MAX:,} characters")
+        return value
+
+
+def _value(text: str, references: _References) -> str | None:
+    """Returns the right side of a line, or None for invalid quotes. Raises ValueError."""
+
+    def in_double_quotes(part: re.Match[str]) -> str:
+        if part["escaped"] is None:
+            return references.expand(part)
+        return _ESCAPES.get(part["escaped"], part[0])
+
     if text.startswith('"'):
         quoted = _DOUBLE.fullmatch(text)
-        return _ESCAPE.sub(lambda m: _ESCAPES.get(m[1], m[0]), quoted[1]) if quoted else None
+        return _IN_DOUBLE.sub(in_double_quotes, quoted[1]) if quoted else None
     if text.startswith("'"):
         quoted = _SINGLE.fullmatch(text)
         return quoted[1] if quoted else None
-    return _COMMENT.sub("", text).strip()
+    return _IN_UNQUOTED.sub(references.expand, _COMMENT.sub("", text).strip())
 
 
 def login(user: UserIds | None) -> dict[str, str]:

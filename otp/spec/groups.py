@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator
 
 import msgspec
 
-from otp.core.paths import join
+from otp.core.protocol.paths import join
 from otp.core.tree import FRONT, RECORDS, WireSupervisor, walk
 from otp.spec.diff import WireSpec, is_job
 from otp.spec.replicas import member_of

@@ -88,8 +88,7 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
         production=parent.production,
     )
     if child.pool is None:
-        # A process that loaded 0.9.0 before an upgrade on disk lacks the field. Delete in 0.13.0.
-        if getattr(parent, "retries", False) and not (child.essential or child.singleton):
+        if parent.retries and not (child.essential or child.singleton):
             return msgspec.structs.replace(supervisor, retries=True)
         return supervisor
     return msgspec.structs.replace(

@@ -15,8 +15,6 @@ from otp.core.tree import WireSupervisor
 from otp.spec.tree import Supervisor
 
 FIELDS = ("max_restarts", "max_seconds", "give_up")
-KNOWS_RETRIES = "retries" in WireSupervisor.__struct_fields__
-"""False if this process loaded 0.9.0 before an upgrade on disk. Delete in 0.13.0."""
 
 
 class RestartLimit(NamedTuple):
@@ -51,15 +49,13 @@ def with_retries(encoded: WireSupervisor, spec: Supervisor) -> WireSupervisor:
     """Sets `retries` of a supervisor whose children are complete."""
     if _must_escalate(spec):
         return without_retries(encoded)
-    if KNOWS_RETRIES and keeps_retrying(spec):
+    if keeps_retrying(spec):
         return replace(encoded, retries=True)
     return encoded
 
 
 def without_retries(tree: WireSupervisor) -> WireSupervisor:
     """Returns the tree with a limit on each of its supervisors."""
-    if not KNOWS_RETRIES:
-        return tree
     children = tuple(
         without_retries(child) if isinstance(child, WireSupervisor) else child
         for child in tree.children

@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 
 from otp.core.errors import Problem
 from otp.core.system import executables
 from otp.core.system.safe_paths import ROOT, effective_user, foreign_folder, user_name
 from otp.core.system.typed_paths import absolute
-from otp.core.text import format_value, parse_tcp, without_urls
+from otp.core.text import format_value, parse_tcp, shell_word, without_urls
 from otp.core.tree import SOCKET_MARK, names_descriptor
 from otp.spec import environment, socket_address
 from otp.spec.child_checks import start_facts
@@ -73,7 +74,10 @@ def namesake_of_root(tree: Supervisor) -> Iterator[Problem]:
     """Yields a warning if `otp restart ID` may be meant for one child, but restarts them all."""
     if len(tree.children) > 1 and any(child.id == tree.id for child in tree.children):
         child = f"{tree.id}/{tree.id}"
-        text = f"it has the id of the root, so `otp restart {tree.id}` restarts the whole tree"
+        text = (
+            f"it has the id of the root, so `otp restart {shell_word(tree.id)}` restarts the "
+            "whole tree"
+        )
         yield Problem(f"{text}; rename one of them, or write {child}", path=child)
 
 
@@ -93,6 +97,7 @@ def _missing(spec: ChildSpec) -> Iterator[tuple[str, str]]:
     commands = {
         "command": spec.command,
         "stop_command": spec.stop_command,
+        "check": spec.check,
         "ready.exec": spec.ready.exec if isinstance(spec.ready, Ready) else None,
         "liveness.exec": spec.liveness.exec if isinstance(spec.liveness, Liveness) else None,
     }
@@ -102,6 +107,19 @@ def _missing(spec: ChildSpec) -> Iterator[tuple[str, str]]:
         search = variables.get("PATH", os.defpath)
         if problem := executables.obstacle(command[0], search, spec.cwd or ""):
             yield field, problem
+
+
+def kept_references(tree: Supervisor) -> list[Problem]:
+    """Returns each line of an env file whose `${NAME}` reaches its child as text."""
+    texts: list[str] = []
+    for _, spec in paths(inherited(tree)):
+        if not isinstance(spec, ChildSpec) or spec.env_file is None:
+            continue
+        with suppress(LookupError, environment.EnvFileError):  # the checks report these
+            user = environment.find(spec.user) if spec.user else None
+            for source in environment.sources(spec.env_file):
+                environment.read(source.path, user, required=source.required, warn=texts.append)
+    return [*map(Problem, dict.fromkeys(texts))]
 
 
 def class_warnings(tree: Supervisor) -> Iterator[Problem]:

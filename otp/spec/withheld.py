@@ -20,7 +20,7 @@ def undecided_children(tree: Supervisor) -> Iterator[str]:
     for path, spec in paths(tree):
         if not isinstance(spec, ChildSpec) or not spec.user:
             continue
-        if getattr(spec, "inherit_env", True) is not None:  # a running program may lack the field
+        if spec.inherit_env is not None:
             continue
         # Only a node of root can change the user, so `user: root` is never another one.
         with suppress(LookupError):  # the checks report an unknown user

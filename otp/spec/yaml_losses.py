@@ -16,7 +16,7 @@ from otp.spec.field_checks import LocatedProblem, walk
 from otp.spec.tree import ChildSpec, Supervisor, TopologySpec
 from otp.spec.yaml_nodes import ListNode, MappingNode, Mark, Node, ScalarNode, events, is_null
 
-_PASSED_ON = frozenset({"command", "stop_command", "exec", "on_give_up", "env", "args"})
+_PASSED_ON = frozenset({"command", "stop_command", "check", "exec", "on_give_up", "env", "args"})
 """The fields whose values reach the user's program."""
 _TIGHT_COMMENT = re.compile(r"[ \t]+#\S")
 _TIGHT_ITEM = re.compile(r"[ \t]*,[ \t]+#\S")

@@ -27,7 +27,7 @@ from otp.core.text import format_value
 FILE_BYTES_MAX = 1_000_000
 # 32 levels of supervisors take two levels each. The rest is for `args`.
 NESTING_MAX = 96
-# libyaml has its own limit since 0.2.6, and may reach it before our own check does.
+# libyaml 0.2.6 and later has its own limit, and may reach it before our own check does.
 _LIBYAML_TOO_DEEP = "exceeded maximum nesting depth"
 # Of all included files together, also after aliases are expanded ("billion laughs").
 NODES_MAX = 100_000

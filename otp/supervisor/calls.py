@@ -15,6 +15,7 @@ from otp.core.requests import (
     StartChild,
     StartDynamic,
     SupervisorQuery,
+    WhichChildren,
 )
 from otp.supervisor import events as e
 from otp.supervisor.running import RunningSupervisor
@@ -92,12 +93,13 @@ def reply_to(request: Any, result: e.Result, supervisor: RunningSupervisor) -> A
         return Failure("supervisor", f"{result.word}: {detail}" if detail else result.word)
     os_pids = {process.pid: process.os_pid for process in supervisor._processes.values()}
     if isinstance(result, tuple):
+        is_settled = isinstance(request, WhichChildren) and request.is_settled
         return [
             ChildInfo(
                 entry.id,
                 state=entry.state,
                 type=entry.type,
-                process=entry.pid,
+                process=None if is_settled and entry.has_successor else entry.pid,
                 pid=os_pids.get(entry.pid or ""),
             )
             for entry in result

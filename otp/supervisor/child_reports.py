@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from otp.core.messages import AUTO_SHUTDOWN, NORMAL, RECYCLED, Reason
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, GaveUp, Report
-from otp.core.states import RECYCLE_ADVICE
-from otp.core.text import one_line
+from otp.core.status.states import RECYCLE_ADVICE
+from otp.core.text import one_line, shell_word
 from otp.supervisor import events as e
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
@@ -74,7 +74,7 @@ class ChildReports:
                 event = GaveUp(supervisor.path, now, Reason("shutdown", why))
                 if supervisor.parent is not None:
                     last_exit = one_line(supervisor.child(report.id).last_exit)
-                    cause = f"{why}; last exit: {last_exit}; see `otp logs {path}`"
+                    cause = f"{why}; last exit: {last_exit}; see `otp logs {shell_word(path)}`"
                     if supervisor.child(report.id).has_finished:
                         cause += RECYCLE_ADVICE
                     supervisor._crashes.gave_up(supervisor.path, cause, now)

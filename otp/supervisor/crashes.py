@@ -8,11 +8,11 @@ from typing import NamedTuple
 import msgspec
 
 from otp.core.messages import NORMAL, Reason
-from otp.core.paths import is_below
 from otp.core.phrases import GAVE_UP
+from otp.core.protocol.paths import is_below
 from otp.core.requests import Condition
-from otp.core.states import LOOP_SECONDS, RECYCLE_ADVICE
-from otp.core.text import one_line
+from otp.core.status.states import LOOP_SECONDS, RECYCLE_ADVICE
+from otp.core.text import one_line, shell_word
 
 SERIES_MAX = 10_000
 """A pool may give each child a new path, so only this many of the latest series are kept."""
@@ -189,7 +189,7 @@ class RestartHistory:
                 continue
 
             text = f"frequent restarts, about every {max(1.0, interval):.0f} s"
-            text += f" (last exit: {one_line(last.reason)}); see `otp logs {path}`"
+            text += f" (last exit: {one_line(last.reason)}); see `otp logs {shell_word(path)}`"
             if all(one.reason == str(NORMAL) for one in exits[-needed:]):
                 text += RECYCLE_ADVICE
             yield Condition("frequent_restarts", text, path, since=first.at)

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from otp.core.loop.containment import Mistake, converted, critical
 from otp.core.messages import Reason
@@ -15,15 +18,24 @@ from otp.core.tree import WireChild
 from otp.releases.folders import NodeFolder
 from otp.releases.moved_links import links_of
 from otp.releases.table import Release, is_task
+from otp.spec.diff import is_migration
 from otp.supervisor import events as e
 from otp.supervisor.calls import Respond
 from otp.supervisor.observers import TreeObserver
-from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.running import Child, RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, ProcessOwner, Spawner
 from otp.supervisor.started_with import for_start, real_folder
 
 if TYPE_CHECKING:  # a node without releases never imports it
     from otp.supervisor.releases.manager import ReleaseManager
+
+SKIP = (
+    "/bin/sh",
+    "-c",
+    "echo 'otp skipped this migration, since the data may be newer than this release;"
+    " to run it, use `otp deploy --migrate`'",
+)
+"""Runs in the place of a migration, so that its supervisor goes on exactly as after a success."""
 
 
 class Launcher:
@@ -48,6 +60,7 @@ class Launcher:
         self._releases = releases
         self._declared_at = declared_at
         self._task_releases: dict[tuple[str, object], Release] = {}  # by label and arguments
+        self._requested: list[str] = []  # the addresses that open requests have named
 
     def with_release(self, request: StartDynamic, release: Release, respond: Respond) -> Respond:
         """Gives a task the release of the worker that starts it. Use the returned `respond`."""
@@ -59,6 +72,45 @@ class Launcher:
 
         self._task_releases[task] = release
         return answered
+
+    def with_request(self, address: str, respond: Respond) -> Respond:
+        """Lets a migration run that a request starts by name. Use the returned `respond`."""
+
+        def answered(answer: Any) -> None:
+            self._requested.remove(address)
+            respond(answer)
+
+        self._requested.append(address)
+        return answered
+
+    @contextmanager
+    def requested(self, addresses: Sequence[str]) -> Iterator[None]:
+        """Like `with_request`, for all starts within the block."""
+        self._requested += addresses
+        try:
+            yield
+        finally:
+            for address in addresses:
+                self._requested.remove(address)
+
+    def would_skip(self, child: Child) -> bool:
+        """Whether this is a migration whose next start does nothing."""
+        spec = child.spec
+        if self._releases is None or child.parent is None or not isinstance(spec, WireChild):
+            return False
+        address = child.parent.address_of(child.id)
+        release = self._releases.release_for(spec, address)
+        # A stop with `--keep` has turned `autostart` off.
+        spec = replace(spec, autostart=spec.autostart or child.is_kept_stopped)
+        return self._skips(child.parent, spec, address, release)
+
+    def _skips(
+        self, above: RunningSupervisor, spec: WireChild, address: str, release: Release | None
+    ) -> bool:
+        """An old migration may reject newer data, or drop the tables that it does not know."""
+        if self._releases is None or not is_migration(spec, above.spec):
+            return False
+        return address not in self._requested and self._releases.memory.skips(release)
 
     def spawn(
         self,
@@ -84,6 +136,9 @@ class Launcher:
                 if release is not None and spec_address in release.specs:
                     spec = release.specs[spec_address]
                     declared = spec
+
+                if self._skips(supervisor, spec, address, release):
+                    spec = replace(spec, kind="program", command=SKIP, modules=())
 
                 # Each start reads the child's env files again.
                 extra = start.args if isinstance(start.args, bytes) else spec.extra
@@ -176,3 +231,30 @@ class Launcher:
         """The spec of a process that would start now, with its variables and its release folder."""
         release = None if self._releases is None else self._releases.release_for(spec, address)
         return self._for_start(spec, release)[0]
+
+    def for_check(
+        self, spec: WireChild, address: str, new: Release | None
+    ) -> tuple[WireChild, dict[bytes, bytes] | None]:
+        """Returns the spec and the inherited variables for the `check` of a child's next start.
+
+        `new` is the release that an update is about to give to the child.
+        """
+        release = None if self._releases is None else self._releases.release_for(spec, address)
+        if release is not None and new is not None:
+            release = new
+
+        check = WireChild(
+            spec.id,
+            kind="program",
+            command=spec.check or (),
+            env=spec.env,
+            env_file=spec.env_file,
+            inherit_env=spec.inherit_env,
+            cwd=spec.cwd,
+            limits=spec.limits and replace(spec.limits, stdin=""),  # the input is the child's
+        )
+        check, _ = self._for_start(check, release)
+        environ = None
+        if self._releases is not None and release is not None:
+            environ = self._releases.inherited(check, release)
+        return replace(check, kind="probe"), environ

@@ -15,7 +15,7 @@ from otp.core.loop.reactor import Reactor, Timer
 from otp.core.messages import Reason
 from otp.core.system import linux
 from otp.core.system.fork_memory import ServerMemory
-from otp.supervisor.spawner import ChildProcess, Spawner
+from otp.supervisor.spawner import OVER_MEMORY_MAX, ChildProcess, Spawner
 
 SAMPLE_SECONDS = 0.5
 """The pause between two measurements."""
@@ -109,7 +109,7 @@ class MemoryGuard:
         limit = process.spec.memory_max
         if size <= limit:
             return
-        text = f"memory_max {sizes.format_size(limit)} exceeded ({sizes.format_size(size)})"
+        text = f"{OVER_MEMORY_MAX} {sizes.format_size(limit)} exceeded ({sizes.format_size(size)})"
         if size > limit * KILL_FACTOR:
             process.exit_order = None
             self._spawner.kill_for(process, Reason("killed", text))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from otp.core.messages import Reason
+from otp.core.protocol.frames import Failure
 from otp.core.reports import Report
 from otp.supervisor.calls import Respond
 from otp.supervisor.running import RunningSupervisor
@@ -89,8 +90,20 @@ class Upgrading(Protocol):
     def restore(self, supervisor: RunningSupervisor) -> None:
         """Tells a new supervisor what had become of its idle children."""
 
-    def skips_start(self, address: str) -> bool:
-        """Whether this child was idle before the upgrade. That holds for one start only."""
+    def skips_start(self, address: str, *, autostart: bool) -> bool:
+        """Whether this child is to stay set aside, or was idle: that holds for one start only."""
 
-    def excuses_failed_start(self, process: ChildProcess, reason: Reason) -> bool:
+    def age_of(self, process: ChildProcess) -> float:
+        """How long a program has run before it was taken back. 0 for any other process."""
+
+    def exit_time(self, process: ChildProcess) -> float | None:
+        """When a program has really exited, in monotonic seconds. None for any other process."""
+
+    def admit(self, supervisor: RunningSupervisor, request: Any) -> Failure | None:
+        """Takes note of a request. Returns a refusal if it would only seem to stop a program."""
+
+    def excuses_failed_start(self, process: ChildProcess) -> bool:
         """Whether the supervisor is to start without this child, instead of failing."""
+
+    def excuses_crash(self, process: ChildProcess, reason: Reason) -> bool:
+        """Whether this worker is to stay down, instead of counting towards a restart limit."""

@@ -9,11 +9,11 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from otp.core import paths
 from otp.core.messages import NORMAL, Reason
+from otp.core.protocol import paths
 from otp.core.reports import EssentialEnded
 from otp.core.requests import Condition, DeleteChild, RestartChild, StopChild, TerminateChild
-from otp.core.states import LOOP_SECONDS
+from otp.core.status.states import LOOP_SECONDS
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import is_job
 from otp.spec.groups import GROUP_STRATEGIES
@@ -21,8 +21,8 @@ from otp.supervisor.children import is_pid
 from otp.supervisor.crashes import CrashHistory, Exit
 from otp.supervisor.events import ChildEntry, ChildTree
 from otp.supervisor.key_labels import KeyLabels
+from otp.supervisor.machine import SupervisorMachine
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.strategy import SupervisorMachine
 
 REMOVED_CHILDREN_MAX = 100
 """For how many removed children a supervisor keeps restart counts and exit reasons."""

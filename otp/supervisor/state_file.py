@@ -2,8 +2,8 @@
 
 Nodes without a name can belong to different projects, so each folder has files of its own. Such a
 node also inherits the entries of the file without a folder, and those of the other releases of its
-project. An inherited entry stays in its file until a node removes it, so that earlier versions of
-otp still find it there.
+project. An inherited entry stays in its file until a node removes it, since other nodes may inherit
+it too.
 """
 
 from __future__ import annotations

@@ -4,20 +4,22 @@
 - `planned_state` tells the cluster whether the supervisor means to run it.
 - `is_failing` tells an update whether waiting for it could take for ever.
 
-`upcoming` answers a fourth question, for addresses that have no supervisor yet.
+`upcoming` answers a fourth question, for addresses that have no supervisor yet. `held_up_by` says
+who suffers if a child does not start.
 """
 
 from __future__ import annotations
 
 import time
+from itertools import dropwhile
 from typing import Literal
 
 import msgspec
 
 from otp.core.requests import ProcessInfo
-from otp.core.states import LOOP_SECONDS, state_name
+from otp.core.status.states import LOOP_SECONDS, state_name
 from otp.core.tree import WireChild, WireSupervisor
-from otp.spec.diff import is_replica_by_hand
+from otp.spec.diff import is_migration, is_replica_by_hand
 from otp.spec.schedule import next_run
 from otp.supervisor.events import ChildEntry
 from otp.supervisor.running import Child, RunningSupervisor
@@ -43,6 +45,35 @@ def is_failing(child: Child, *, is_program: bool) -> bool:
     if (process := child.process) is None:
         return child.is_restarting
     return process.starting and is_program
+
+
+def held_up_by(child: Child) -> list[str]:
+    """Returns the paths of the children that wait for this one, or for a supervisor above it."""
+    above = child.parent
+    # A child holds up nobody if it is waiting itself, or has done its work and exited.
+    if above is None or is_waiting(child) or (child.has_finished and not child.is_active):
+        return []
+    if above.spec.parallel:
+        later = [spec for spec in above.specs if child.id in spec.depends_on]
+    elif above.spec.strategy == "one_for_all" and not child.is_enabled:
+        later = above.specs  # even earlier siblings wait for the restart that will not come
+    else:
+        later = list(dropwhile(lambda spec: spec.id != child.id, above.specs))
+    paths = [above.path_of(spec.id) for spec in later if is_waiting(above.child(spec.id))]
+    # Its supervisor is not ready without it, and so holds up its own later siblings.
+    if not above.has_started:
+        paths += held_up_by(Child(above.parent, above.spec.id))
+    return paths
+
+
+def is_waiting(child: Child) -> bool:
+    """Whether a child only starts once a sibling is ready."""
+    return child.is_queued or child.waits_for_sibling
+
+
+def keeps_failing(child: Child) -> bool:
+    """Whether the last run of a migration has failed, and no earlier success still counts."""
+    return child.has_failed_start and not child.has_finished
 
 
 def rows(supervisor: RunningSupervisor) -> list[ProcessInfo]:
@@ -81,8 +112,22 @@ def rows(supervisor: RunningSupervisor) -> list[ProcessInfo]:
             found += rows(inner)
         else:
             siblings = awaited.get(entry.key, [])
-            found.append(_child_row(supervisor, entry, specs.get(entry.id), next_runs, siblings))
+            row = _child_row(supervisor, entry, specs.get(entry.id), next_runs, siblings)
+            is_busy = row.status in ("starting", "unready")
+            if is_busy and _migrates_aside(supervisor.child(entry.id), awaited):
+                row = msgspec.structs.replace(row, status="running")
+            found.append(row)
     return found
+
+
+def _migrates_aside(child: Child, awaited: dict[int, list[str]]) -> bool:
+    """Whether a migration runs while its siblings serve, as in a deploy. Nothing is down then."""
+    above = child.parent
+    process = child.process
+    if above is None or process is None or not is_migration(process.spec, above.spec):
+        return False
+    holds_up = not above.has_started or any(child.id in ids for ids in awaited.values())
+    return not (keeps_failing(child) or holds_up)
 
 
 def _child_row(

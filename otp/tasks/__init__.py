@@ -1,17 +1,15 @@
 """Runs ordinary functions in supervised processes, for executors and tasks.
 
-Start with `executor`, the public interface, which `process_pool` offers in place of the standard
-pool. It queues calls for the thread in `pool_calls`, which `pool` extends with direct connections
-if the executor has its own node. `runner` executes the calls in a worker.
+Start with `executor`, the public interface. It queues calls for the thread in `pool_calls`, which
+`pool` extends with direct connections if the executor has its own node. `runner` executes the calls
+in a worker. `submitted_map` serves libraries that replace `submit`.
 
-`forked_pool` makes the workers forks of the program, and `places` records their crashes and
-numbers. `submitted_map` and `ignored_hooks` serve libraries that rely on a standard pool's inside.
-Outside Linux, `portable` has the workers of the two pools.
+`map_pool` and `process_pool` replace the two standard pools. They need no node: their engine is
+`otp.pools`, to which `pool_logs` and `pool_streams` add log records and `generate`. `ignored_hooks`
+serves their subclasses.
 
 `chunks` batches the items of a `map`. `generators` streams results, and `open_streams` keeps them
 from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`
 says when a script needs that. `program_logging` forwards log records to the caller, with the
 modules `log_*`. `crashes` has the error for a worker that dies.
-
-The modules `variable_*` say when workers that run the script miss a setting of the program.
 """

@@ -42,6 +42,8 @@ from otp.core.node_files.run_marker import new_results
 from otp.core.system.linux import cpu_count
 from otp.core.system.notify import environ_without_socket
 from otp.core.system.requirements import check_can_start
+from otp.pools import script_file
+from otp.pools.options import module_names
 from otp.spec.tree import Supervisor, task_pool
 from otp.tasks import log_setup, lost_setup, open_streams, submitted_map
 from otp.tasks.chunks import run_chunk
@@ -62,6 +64,7 @@ if TYPE_CHECKING:
     from multiprocessing.context import BaseContext
 
     from otp.client.aio import AsyncNode
+    from otp.tasks.process_pool import ProcessPoolExecutor
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -89,13 +92,14 @@ class Executor(futures.Executor):
 
     By default, workers get the functions and variables that a call needs, each variable as a copy
     of its own, and never run your script. That suits notebooks, and scripts that have no guard or
-    set their variables below it. Other programs should use `otp.ProcessPoolExecutor`, which is this
-    class with `run_script=True`: each worker runs the script's top level first, as with "spawn". If
-    a script seems to need that, the executor says so on stderr, unless you pass `run_script=False`.
+    set their variables below it. Other programs should use `otp.ProcessPoolExecutor`. With
+    `run_script=True`, each worker runs the script's top level first, as with "spawn". If a script
+    seems to need that, the executor says so on stderr, unless you pass `run_script=False`.
 
-    With `fork=True`, each worker, even after a crash, is a fork of your program as it was at the
-    first call, with its variables, logging and shared objects. An executor in such a worker forks
-    too. Do not fork a program that already uses threads, CUDA or OpenMP.
+    With `fork=True`, it works as `otp.ProcessPoolExecutor(fork=True)` does, without a node. Each
+    worker, even after a crash, is a fork of your program as it was at the first call, with its
+    variables, logging and shared objects. An executor in such a worker forks too. Do not fork a
+    program that already uses threads, CUDA or OpenMP.
 
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
@@ -111,9 +115,6 @@ class Executor(futures.Executor):
     """
 
     _name = "otp.Executor"  # for errors
-    _worker_name = "Process"  # `multiprocessing` then calls a forked worker "ForkProcess-1"
-    _finishes_at_exit = True  # whether the program's exit waits for the calls
-    _limits_initializer = True  # see `forked_pool.start`
 
     def __init__(
         self,
@@ -134,13 +135,9 @@ class Executor(futures.Executor):
         if fork and run_script:
             raise ValueError("fork and run_script: a forked worker does not run the script again")
         self._run_script = run_script
-        self.__fork = bool(fork)  # a subclass may have its own `_fork`
-        self._may_fork = fork is None and run_script is None
-        """True if the program has left the mode to the executor."""
-        self._began_after_ctrl_c = _follows_ctrl_c(sys.exception())
-        self._preload = tuple(preload)
-        if isinstance(preload, str) or not all(isinstance(name, str) for name in self._preload):
-            raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
+        self.__forking: ProcessPoolExecutor | None = None
+        """Gets all calls, if the workers are forks."""
+        self._preload = module_names(preload)
         is_context = pool is None or hasattr(pool, "Process")  # as in the standard pool
         pool = "pool" if is_context else cast(str, pool)
         self._pool, self._run_dir = pool, ""
@@ -160,6 +157,19 @@ class Executor(futures.Executor):
                 call_timeout=call_timeout,
                 finalizer=finalizer,
             )
+            if fork or (fork is None and run_script is None and script_file.is_forked_worker):
+                from otp.tasks.process_pool import ForkingExecutor  # it imports multiprocessing
+
+                self.__forking = ForkingExecutor(
+                    self._max_workers,
+                    initializer=initializer,
+                    initargs=initargs,
+                    max_tasks_per_child=max_tasks_per_child,
+                    call_timeout=call_timeout,
+                    finalizer=finalizer,
+                    preload=self._preload,
+                    fork=True,
+                )
         elif max_workers is not None:
             raise ValueError("max_workers: the size of this pool is set in the node's tree")
         elif any((initializer, max_tasks_per_child, call_timeout, finalizer)):
@@ -191,6 +201,9 @@ class Executor(futures.Executor):
 
         The future's `result` raises the function's exception, or TaskFailed if the process dies.
         """
+        if self.__forking is not None:
+            return self.__forking.submit(function, *arguments, **keywords)
+
         future: futures.Future[T] = futures.Future()
         since = time.monotonic()
         if importer.imports_children and not self._run_dir:
@@ -234,6 +247,12 @@ class Executor(futures.Executor):
         a `buffersize`, at most that many chunks are read ahead of the results that you have
         consumed.
         """
+        if self.__forking is not None:
+            submit = vars(self).get("submit")
+            return self.__forking._map_through(
+                submit, function, iterables, timeout, chunksize, buffersize
+            )
+
         if chunksize < 1:
             raise ValueError("chunksize must be at least 1")
         if buffersize is not None and buffersize < 1:
@@ -245,7 +264,13 @@ class Executor(futures.Executor):
         rows = zip(*iterables, strict=False)
         if "submit" in vars(self):
             return submitted_map.results(
-                self.submit, function, rows, chunksize=chunksize, buffersize=buffersize, end=end
+                self.submit,
+                function,
+                rows,
+                chunksize=chunksize,
+                buffersize=buffersize,
+                end=end,
+                run_chunk=submitted_map.run_rows,
             )
 
         calls = map_calls(function, rows, chunksize, self._snapshot())
@@ -291,6 +316,8 @@ class Executor(futures.Executor):
         results, and then raises that exception or `TaskFailed`. An open iterator stays readable
         after a shutdown, but a first read after it raises RuntimeError.
         """
+        if self.__forking is not None:
+            return self.__forking.generate(function, *arguments, **keywords)
         from otp.tasks.generators import results
 
         with self._lock:
@@ -304,14 +331,16 @@ class Executor(futures.Executor):
 
         Without it, the program still waits for them before it exits.
         """
+        if self.__forking is not None:
+            self.__forking.shutdown(wait, cancel_futures=cancel_futures)
+            return
+
         with self._lock:
             self._is_shut_down = True
             thread = self._thread
             all_threads = list(self._all_threads)
         if thread is not None:
             thread.finish(cancel=cancel_futures)
-            if self._is_interrupted():
-                _interrupted.add(thread)
         if wait and threading.current_thread() not in all_threads:
             open_streams.join(all_threads, self)
 
@@ -321,6 +350,10 @@ class Executor(futures.Executor):
         A call that has not started yet is cancelled. Raises ValueError for a pool that other
         programs share.
         """
+        if self.__forking is not None:
+            self.__forking.kill(future)
+            return
+
         thread = self._thread
         if future.cancel() or thread is None:
             return
@@ -337,23 +370,20 @@ class Executor(futures.Executor):
         killed.
         """
         self.shutdown(wait=False, cancel_futures=True)
-        if isinstance(self._thread, OwnPoolThread):
+        if self.__forking is not None:
+            self.__forking.kill_workers()
+        elif isinstance(self._thread, OwnPoolThread):
             self._thread.kill_all()
 
     terminate_workers = kill_workers
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Waits for all calls. After Ctrl-C, kills running calls and cancels the rest."""
-        is_uncaught = kind is not None and issubclass(kind, KeyboardInterrupt)
-        is_handled = kind is not None and self._is_interrupted()
-        if is_uncaught or is_handled or self._thread in _interrupted:
+        if self.__forking is not None:
+            self.__forking.__exit__(kind)
+        elif kind is not None and issubclass(kind, KeyboardInterrupt):
             self.kill_workers()
-        try:
-            self.shutdown()
-        except KeyboardInterrupt:
-            if self.__fork:
-                self.kill_workers()
-            raise
+        self.shutdown()
 
     def after_fork(self) -> None:
         """Gives a forked child an executor with no calls. The parent's calls fail in the child."""
@@ -365,32 +395,16 @@ class Executor(futures.Executor):
     def _snapshot(self) -> script.Snapshot:
         """Returns a new snapshot of the script's variables if this call will start new workers."""
         if not self._run_dir and not self._is_running():
-            if self.__fork or (self._may_fork and script.current().is_forked):
-                self._choose_fork()
-            runs = script.current().id if self.__fork or self._runs_script() else ""
+            runs = script.current().id if self._runs_script() else ""
             self._last_snapshot = script.Snapshot(runs=runs, is_quiet=self._run_script is False)
         return self._last_snapshot
-
-    def _choose_fork(self) -> None:
-        from otp.tasks import shared_tensors
-
-        self.__fork = True
-        shared_tensors.watch()
 
     def _runs_script(self) -> bool:
         """Whether new workers run the script."""
         is_wanted = self._run_script
         if is_wanted is None:  # in a worker that has run it, the script's functions go by name
             is_wanted = script.current().has_run_here
-        if not is_wanted:
-            return False
-        from otp.tasks import script_run
-
-        return script_run.has_script()
-
-    def _is_interrupted(self) -> bool:
-        """Whether the program is handling a Ctrl-C that has interrupted this forking executor."""
-        return self.__fork and not self._began_after_ctrl_c and _follows_ctrl_c(sys.exception())
+        return is_wanted and script_file.has_script()
 
     def _is_running(self) -> bool:
         thread = self._thread
@@ -401,7 +415,7 @@ class Executor(futures.Executor):
         if self._is_shut_down:
             text = "cannot schedule new futures after shutdown: the executor was shut down"
             raise RuntimeError(text)
-        if _exiting.is_set() and self._finishes_at_exit:
+        if _exiting.is_set():
             text = "cannot schedule new futures after interpreter shutdown: the program is exiting"
             raise RuntimeError(text)
 
@@ -411,11 +425,10 @@ class Executor(futures.Executor):
         if isinstance(thread, OwnPoolThread):
             thread.check_run_dir()
 
-    def add(self, call: PoolCall | Iterator[PoolCall], *, is_rest: bool = False) -> None:
-        """Adds what `submit` or `map` has made. With `is_rest`, also after a shutdown."""
+    def add(self, call: PoolCall | Iterator[PoolCall]) -> None:
+        """Adds what `submit` or `map` has made."""
         with self._lock:
-            if not is_rest:
-                self._check_open()
+            self._check_open()
             self._started().add([call] if isinstance(call, PoolCall) else list(call))
 
     def new_file(self) -> str:
@@ -424,11 +437,6 @@ class Executor(futures.Executor):
         with self._lock:
             self._check_open()
             return new_results(self._start_ahead().run_dir)
-
-    def _start_now(self) -> None:
-        """Starts the workers without waiting for the first call. Raises StartError."""
-        with self._lock:
-            self._start_ahead()
 
     def _start_ahead(self) -> PoolThread:
         """Starts the workers before a call is pickled. Other calls take their snapshot first."""
@@ -451,8 +459,7 @@ class Executor(futures.Executor):
             thread = self._start_own()
         thread.start()
         self._all_threads.add(thread.thread)
-        if self._finishes_at_exit:
-            _threads.add(thread)
+        _threads.add(thread)
         weakref.finalize(self, thread.finish).atexit = False
         return thread
 
@@ -464,27 +471,10 @@ class Executor(futures.Executor):
         check_can_start()  # before the steps that need Linux
 
         arguments = dict(self._spec.args)
-        if self._last_snapshot.runs and not self.__fork:
+        if self._last_snapshot.runs:
             from otp.tasks import script_run
 
-            try:
-                arguments = script_run.with_script(arguments, self._name)
-            except StartError:
-                if not (self._may_fork and script_run.lacks_guard()):
-                    raise
-                self._choose_fork()
-
-        if self.__fork:
-            from otp.tasks import forked_pool
-
-            return forked_pool.start(
-                self._spec,
-                self._max_workers,
-                self._preload,
-                who=self._name,
-                worker_name=self._worker_name,
-                limits_initializer=self._limits_initializer,
-            )
+            arguments = script_run.with_script(arguments, self._name)
 
         own = self._start_node(arguments)
         try:
@@ -521,17 +511,6 @@ def _stop_unguarded_script() -> None:
             raise script_run.Unguarded
 
 
-def _follows_ctrl_c(error: BaseException | None) -> bool:
-    """Whether this is a KeyboardInterrupt, or was raised while the program handled one."""
-    seen = set()
-    while error is not None and id(error) not in seen:
-        if isinstance(error, KeyboardInterrupt):
-            return True
-        seen.add(id(error))
-        error = error.__context__
-    return False
-
-
 def _plain_int(number: SupportsIndex | None) -> int | None:
     """Converts an integer of numpy. Other values are left to the check of the tree."""
     return operator.index(number) if isinstance(number, SupportsIndex) else number
@@ -555,8 +534,6 @@ def map_calls(
 
 
 _threads: weakref.WeakSet[PoolThread] = weakref.WeakSet()
-_interrupted: weakref.WeakSet[PoolThread] = weakref.WeakSet()
-"""The threads of forking executors that the program has shut down while it handled Ctrl-C."""
 _exiting = threading.Event()
 
 
@@ -567,9 +544,8 @@ def _finish_all() -> None:
     # The workers of the standard pool get the SIGINT of a terminal, too.
     is_uncaught = getattr(sys, "last_type", None) is KeyboardInterrupt
     for thread in threads:
-        is_interrupted = is_uncaught or thread in _interrupted
-        thread.finish(cancel=is_interrupted)
-        if is_interrupted and isinstance(thread, OwnPoolThread):
+        thread.finish(cancel=is_uncaught)
+        if is_uncaught and isinstance(thread, OwnPoolThread):
             thread.kill_all()
     open_streams.join([thread.thread for thread in threads], None)
 

@@ -1,27 +1,21 @@
 """Tells a subclass that its overrides of a standard pool's private methods have no effect."""
 
-from __future__ import annotations
-
 import functools
 import inspect
+import sys
+from contextlib import suppress
 
 
-def mention(pool: object, standard: type, who: str) -> None:
+def mention(pool: object, standard: type, ours: type) -> None:
     """Writes a line on stderr for each such method of this pool."""
-    for name in _hooks(standard):
-        if inspect.getattr_static(pool, name) is not vars(standard)[name]:
-            mention_once(who, f"{type(pool).__name__}.{name}")
+    for name in vars(standard):
+        is_hook = name.startswith("_") and not name.startswith("__")
+        if is_hook and inspect.getattr_static(pool, name) is not inspect.getattr_static(ours, name):
+            _mention_once(f"otp.{ours.__name__}", f"{type(pool).__name__}.{name}")
 
 
 @functools.cache
-def mention_once(who: str, hook: str) -> None:
-    """Writes the line, unless this program has done so before."""
-    from otp.core.module_objects import say_once  # few programs need it
-
-    say_once(f"{who} never calls {hook}; if your results depend on it, keep the standard pool")
-
-
-@functools.cache
-def _hooks(standard: type) -> list[str]:
-    private = [name for name in vars(standard) if name.startswith("_") or name == "Process"]
-    return [name for name in private if not name.startswith("__")]
+def _mention_once(who: str, hook: str) -> None:
+    text = f"{who} never calls {hook}; if your results depend on it, keep the standard pool"
+    with suppress(AttributeError, OSError, ValueError):  # stderr is missing or closed
+        sys.stderr.write(f"otp: {text}\n")

@@ -16,6 +16,8 @@ from importlib.util import decode_source, resolve_name
 from types import FunctionType
 from typing import Any, NamedTuple
 
+from otp.pools.script_file import write_to_stderr
+
 OTHER_LINES_MAX = 5
 """The notice describes one line, and gives the numbers of this many others."""
 SCRIPT_BYTES_MAX = 1_000_000
@@ -57,18 +59,6 @@ def _mention_once() -> None:
 
     if lines:
         write_to_stderr(notice(path, lines))
-
-
-def write_to_stderr(line: str) -> None:
-    """Writes a notice in one piece."""
-    stream = sys.__stderr__
-    if stream is None or stream is not sys.stderr:
-        sys.stderr.write(line)
-        return
-
-    # On a full disk, text that stays in Python's buffer would change the exit code to 120.
-    stream.flush()
-    os.write(stream.fileno(), line.encode(stream.encoding, "backslashreplace"))
 
 
 def _is_own_script(path: str, variables: Mapping[str, Any]) -> bool:

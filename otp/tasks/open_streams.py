@@ -19,6 +19,7 @@ import time
 from collections.abc import Collection
 from concurrent.futures import Future
 from contextlib import suppress
+from typing import Any
 
 from otp.client.tasks import CallThread
 from otp.core.system.descriptors import is_writable
@@ -112,7 +113,8 @@ def _can_go_on(thread: threading.Thread) -> bool:
     """Whether a thread may run on without the help of another. In doubt, it may."""
     frame = sys._current_frames().get(thread.ident or 0)
     owner = getattr(getattr(thread, "_target", None), "__self__", None)
-    if isinstance(owner, CallThread):
+    is_engine = hasattr(owner, "expects_result") and thread.name == "otp pool"
+    if isinstance(owner, CallThread) or is_engine:
         while frame is not None and frame.f_code.co_name != "_invoke_callbacks":
             frame = frame.f_back
         is_in_callback = frame is not None
@@ -128,10 +130,12 @@ def _can_go_on(thread: threading.Thread) -> bool:
     return (module, function) != ("concurrent.futures.thread", "_worker")
 
 
-def _expects_result(thread: CallThread) -> bool:
+def _expects_result(thread: Any) -> bool:
     """Whether a call other than a generator is running. Its result may wake a reader."""
-    calls = thread._unfinished.copy()
     futures = {stream.future for stream in _streams.copy()} - {None}
+    if not isinstance(thread, CallThread):  # the engine of a process pool
+        return bool(thread.expects_result(futures))
+    calls = thread._unfinished.copy()
     generators = sum(getattr(call, "future", None) in futures for call in calls)
     return generators < min(len(calls), getattr(thread, "workers", len(calls)))
 

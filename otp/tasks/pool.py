@@ -21,11 +21,11 @@ import socket
 import time
 from concurrent import futures
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from otp.client.client import ClientLane, envelope
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import socket_in
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import socket_in
 from otp.client.start import StartedNode
 from otp.client.tasks import printing_errors
 from otp.core import script
@@ -34,8 +34,8 @@ from otp.core.errors import OtpError, TaskFailed
 from otp.core.messages import KILLED, Reason
 from otp.core.network.transport import ProtocolError
 from otp.core.node_files.run_marker import new_results
-from otp.core.paths import is_below
 from otp.core.protocol.frames import CALL, CAST
+from otp.core.protocol.paths import is_below
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
@@ -44,9 +44,6 @@ from otp.tasks.pool_calls import ITEMS_SENT_MAX, PoolCall, PoolThread, broken_po
 from otp.tasks.runner import Claims, ReleaseScripts, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
-
-if TYPE_CHECKING:
-    from otp.client.forked_node import ForkedNode
 
 OPEN_SECONDS_MAX = 5.0
 """Timeout for a connection to a process."""
@@ -128,7 +125,7 @@ class _Link:
 class OwnPoolThread(PoolThread):
     """Sends the calls of an executor to the processes of its own node, and stops it at the end."""
 
-    def __init__(self, own: StartedNode | ForkedNode, pool: str, workers: int) -> None:
+    def __init__(self, own: StartedNode, pool: str, workers: int) -> None:
         super().__init__(own.run_dir, pool, workers)
         self._own = own
         self._control: ControlConnection | None = None
@@ -443,11 +440,7 @@ class OwnPoolThread(PoolThread):
             for link in self._links.values():
                 self.poll.unregister(link.frames.fileno())
             for call in self._disconnect():
-                call.failed(self.lost_error(call))
-
-    def lost_error(self, call: PoolCall) -> Exception:
-        """Returns the error of a call that was sent before the node exited."""
-        return disconnected(call.request, call.to)
+                call.failed(disconnected(call.request, call.to))
 
     def _exited(self, path: str, reason: Reason, at: float) -> None:
         """Fails the calls that an exit concerns. `at` is its time, as of `time.time()`."""

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, ClassVar
 
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.client.tasks import WAIT_SECONDS_MAX, CallThread, ThreadCall, print_error, printing_errors
 from otp.core import pickling
 from otp.core.errors import TaskFailed
@@ -21,6 +21,7 @@ from otp.core.messages import Reason
 from otp.core.pickled import Pickled
 from otp.tasks.chunks import REUSED_BYTES_MAX, ResultsFile
 from otp.tasks.runner import PLAIN, PROTOCOL, InitializerFailed, raise_error
+from otp.tasks.submitted_map import EARLIER
 from otp.worker.call import (
     TASK_SECONDS_MAX,
     UNKNOWN_FUNCTION,
@@ -36,8 +37,6 @@ SENT_MAX = 2
 ITEMS_SENT_MAX = 8
 """The same for small items of a `map`, if the program can take them back. Then the threads and
 processes wait for each other less often."""
-EARLIER = "otp_earlier_results"
-"""See `FutureChunk`."""
 
 
 class PoolCall(ThreadCall):
@@ -198,14 +197,12 @@ class Failure:
 class Item(PoolCall):
     """One item of a `map`. It is pickled shortly before it is sent."""
 
-    __slots__ = ("_is_done", "_results", "is_cancelled", "receiver")
+    __slots__ = ("_is_done", "_results", "is_cancelled")
     sent_max = ITEMS_SENT_MAX
 
     def __init__(self, *call: Any) -> None:
         super().__init__(*call)
         self.is_cancelled = False
-        self.receiver: Callable[[list[Any]], None] | None = None
-        """Gets the results in place of `take`, usually in the executor's thread."""
         self._results: list[Any]
         self._is_done = threading.Lock()
         self._is_done.acquire()
@@ -233,9 +230,9 @@ class Item(PoolCall):
         self.check_off()
         self._arguments = ()
         self.data = self.request = None  # nobody needs the item any more
-        if self.receiver is not None:
-            self.receiver(results)
-            return
+        self._hand_over(results)
+
+    def _hand_over(self, results: list[Any]) -> None:
         self._results = results
         self._is_done.release()
 
@@ -322,10 +319,12 @@ class FutureChunk(Chunk):
     def __init__(self, future: futures.Future[Any], *call: Any) -> None:
         super().__init__(*call)
         self.future = future
-        self.receiver = partial(_set_results, future)
 
     begin = FutureCall.begin
     cancel = FutureCall.cancel
+
+    def _hand_over(self, results: list[Any]) -> None:
+        _set_results(self.future, results)
 
     def forget(self) -> None:
         self.future.__init__()  # type: ignore[misc]  # as in `FutureCall`

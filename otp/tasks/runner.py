@@ -237,7 +237,7 @@ class InitializerFailed(Exception):
     """
 
     step = INITIALIZER
-    """The step of the start that has failed. Workers of 0.5.0 do not set it."""
+    """The step of the start that has failed."""
 
     def __init__(self, began: float, result: bytes | Pickled) -> None:
         super().__init__(began, result)
@@ -265,8 +265,6 @@ class PoolRunner(Runner):
 
     restart_timer: ClassVar[Callable[[], None] | None] = None
     """Gives the next item of a chunk the whole time of a call."""
-    sends_warnings: ClassVar[bool] = True
-    """Whether the program shows the warnings of this worker."""
 
     def __init__(
         self,
@@ -378,8 +376,7 @@ class PoolRunner(Runner):
         if isinstance(message, UseClaims):
             claims = self._claims[message.caller] = Claims(message.path)
             claims.remove()
-            if self.sends_warnings:
-                warnings.showwarning = partial(_send_warning, message.logs)
+            warnings.showwarning = partial(_send_warning, message.logs)
             if self._logging is not None:
                 self._logging.connect(message.logs)
         elif isinstance(message, ReleaseScripts):

@@ -1,4 +1,4 @@
-"""`ProcessPoolExecutor` and `run_script=True`: workers run the top level, as with "spawn".
+"""`otp.Executor(run_script=True)`: workers run the top level, as with "spawn".
 
 The script runs under the name `__mp_main__`, so its guard is false. It runs in the worker's module
 for this program (see `otp.core.script`), where references to its functions and classes lead.
@@ -12,12 +12,10 @@ from __future__ import annotations
 import importlib.util
 import marshal
 import os
-import pkgutil
 import sys
 import traceback
 from collections.abc import Callable
 from functools import partial
-from types import CodeType
 from typing import Any, NamedTuple
 
 from otp.core import pickling, script
@@ -26,8 +24,9 @@ from otp.core.imports import importer
 from otp.core.node_files import run_marker
 from otp.core.pickled import Pickled
 from otp.core.script import MAIN
+from otp.pools import script_file, variable_digests
+from otp.pools.script_file import WORKER_MAIN
 
-WORKER_MAIN = "__mp_main__"
 _SETUP_NAMES = ("initializer", "arguments", "finalizer")
 """The arguments of a worker that may refer to the script."""
 
@@ -80,7 +79,7 @@ class ScriptRun(NamedTuple):
         run_dir, replica = os.environ.get("OTP_NODE_DIR"), os.environ.get("OTP_REPLICA", "0")
         if not self.digests or not run_dir or not run_marker.is_first(run_dir, f"check-{replica}"):
             return None
-        from otp.tasks.variable_notice import VariableCheck
+        from otp.pools.variable_notice import VariableCheck
 
         may_print = partial(run_marker.is_first, run_dir, "notice")
         return VariableCheck(self.who, self.code, self.digests, may_print, initializer).check
@@ -101,7 +100,7 @@ class ScriptRun(NamedTuple):
     def missing_guard(self, stop: Unguarded) -> StartError:
         """Returns the error for a top level that has called an executor."""
         problem = f"its top level{self.place_of(stop)} calls an executor in each worker"
-        return _guard_error(self.who, problem)
+        return script_file.guard_error(self.who, problem)
 
     def place_of(self, error: BaseException) -> str:
         """Returns the line of the top level that has raised this, in parentheses, or nothing."""
@@ -111,57 +110,19 @@ class ScriptRun(NamedTuple):
         return ""
 
 
-def _guard_error(who: str, problem: str) -> StartError:
-    text = (
-        f"the workers run the script again, but {problem}; "
-        "move the code that starts the work below `if __name__ == '__main__':`, "
-        "or use a plain otp.Executor or fork=True, which do not run the script"
-    )
-    return StartError(who=who, reason=text)
-
-
 # ---------------------------------------------------------------- in the program
-
-
-def has_script() -> bool:
-    """Whether there is a script to run.
-
-    Like "spawn", this leaves out the `__main__.py` of a package, which seldom has a guard, and the
-    launcher of IPython.
-    """
-    file, module = _location()
-    if module:
-        return module.rpartition(".")[2] != MAIN
-    is_file = bool(file) and not file.startswith("<") and not getattr(sys, "frozen", False)
-    return is_file and os.path.splitext(os.path.basename(file))[0] != "ipython"
-
-
-def lacks_guard() -> bool:
-    """Whether there is a script that `with_script` refuses because it has no guard."""
-    try:
-        return has_script() and not _has_guard(_compile(*_location()))
-    except OSError, ImportError, SyntaxError, ValueError:
-        return False
-
-
-def _location() -> tuple[str, str]:
-    """Returns the file of `__main__`, and its name as a module. Either may be empty."""
-    main = sys.modules[MAIN]
-    # Python deletes `__file__` after the last line, when other threads may still run.
-    file = getattr(main, "__file__", None) or getattr(main.__loader__, "path", "")
-    return str(file), getattr(main.__spec__, "name", "")
 
 
 def with_script(arguments: dict[str, Any], who: str) -> dict[str, Any]:
     """Returns the arguments for workers that run the script first. Raises StartError."""
-    file, module = _location()
+    file, module = script_file.location()
     try:
-        code = _compile(file, module)
-    except (OSError, ImportError, SyntaxError, ValueError) as error:
+        code = script_file.compiled()
+    except script_file.UNREADABLE as error:
         text = f"the workers run the script again, but {file} cannot be loaded any more: {error}"
         raise StartError(who=who, reason=text) from error
-    if not _has_guard(code):
-        raise _guard_error(who, f"{file} has no guard")
+    if not script_file.has_guard(code):
+        raise script_file.guard_error(who, f"{file} has no guard")
 
     # The workers must not unpickle these before the script has run.
     late = {name: value for name, value in arguments.items() if name in _SETUP_NAMES}
@@ -174,42 +135,7 @@ def with_script(arguments: dict[str, Any], who: str) -> dict[str, Any]:
     sys.modules[WORKER_MAIN] = sys.modules[MAIN]  # the classes of results have this module
     if not module:
         file = os.path.normpath(file)  # as "spawn" does after `python ./job.py`
-    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup, who, _digests())
+    digests = variable_digests.for_workers()
+    run = ScriptRun(script.current().id, file, module, marshal.dumps(code), setup, who, digests)
     others = {name: value for name, value in arguments.items() if name not in late}
     return others | {"script_run": run}
-
-
-def _digests() -> bytes:
-    if os.environ.get("OTP_SCRIPT_NOTICES") == "0":
-        return b""
-    from otp.tasks import variable_digests
-
-    try:
-        digests = variable_digests.of_program()
-    except Exception:  # a notice must not fail a program, whose threads may be changing a value
-        return b""
-    return marshal.dumps(digests) if digests else b""
-
-
-def _compile(path: str, module: str) -> CodeType:
-    if module:
-        get_code: Callable[[str], CodeType] = sys.modules[MAIN].__loader__.get_code  # type: ignore[union-attr]
-        return get_code(module)
-    with open(path, "rb") as file:
-        code = pkgutil.read_code(file)
-        file.seek(0)
-        return code or compile(file.read(), path, "exec", dont_inherit=True)
-
-
-def _has_guard(code: CodeType) -> bool:
-    """Whether code may have a guard. If that is in the wrong place, the workers find out."""
-    todo: list[Any] = [code]
-    while todo:
-        constant = todo.pop()
-        if isinstance(constant, str) and constant in (MAIN, WORKER_MAIN):
-            return True
-        if isinstance(constant, CodeType):
-            todo += constant.co_consts
-        elif isinstance(constant, tuple | frozenset):
-            todo += constant
-    return False

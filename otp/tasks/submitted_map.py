@@ -3,21 +3,22 @@
 tqdm's `process_map` counts its calls in that way. As in the standard pool, a chunk is one call.
 """
 
-from __future__ import annotations
-
+# A process pool loads this module at its start. Only the worker of a node needs the lazy names.
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import Future
 from functools import partial
 from itertools import islice
 from types import CoroutineType
-from typing import Any
+lazy from collections.abc import Callable, Iterator
+lazy from concurrent.futures import Future
+lazy from typing import Any
 
-from otp.tasks.pool_calls import EARLIER
-from otp.tasks.runner import PoolRunner
-from otp.worker import process_end
+lazy from otp.tasks.runner import PoolRunner
+lazy from otp.worker import process_end
+
+EARLIER = "otp_earlier_results"
+"""The attribute in which the future of a failed chunk has the results before the failure."""
 
 
 def results(
@@ -28,12 +29,16 @@ def results(
     chunksize: int,
     buffersize: int | None,
     end: float,
+    run_chunk: Callable[..., list[Any]],
 ) -> Iterator[Any]:
-    """Submits the first `buffersize` chunks now. `end` (monotonic) limits the wait for results."""
+    """Submits the first `buffersize` chunks now. `end` (monotonic) limits the wait for results.
+
+    `run_chunk(function, rows)` is `run_rows`, or what takes its place in another kind of worker.
+    """
     if chunksize == 1:
         calls = (submit(function, *row) for row in rows)
     else:
-        run = partial(run_rows, function)
+        run = partial(run_chunk, function)
         calls = (submit(run, chunk) for chunk in iter(lambda: list(islice(rows, chunksize)), []))
     return _values(deque(islice(calls, buffersize)), calls, end, has_chunks=chunksize > 1)
 
@@ -61,14 +66,9 @@ def run_rows(function: Callable[..., Any], rows: list[tuple[Any, ...]]) -> list[
     """Runs a chunk in a worker, unless `Executor.submit` has recognised it."""
     values = []
     for row in rows:
-        values.append(run_item(function, row, {}))
+        if PoolRunner.restart_timer is not None:  # each item has the whole `call_timeout`
+            PoolRunner.restart_timer()
+        value = function(*row)
+        values.append(process_end.run_coroutine(value) if type(value) is CoroutineType else value)
         process_end.end_fork()
     return values
-
-
-def run_item(function: Callable[..., Any], row: Iterable[Any], keywords: Mapping[str, Any]) -> Any:
-    """Runs a plain or `async def` function in a worker, with the whole `call_timeout`."""
-    if PoolRunner.restart_timer is not None:
-        PoolRunner.restart_timer()
-    value = function(*row, **keywords)
-    return process_end.run_coroutine(value) if type(value) is CoroutineType else value

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from otp.core.clocks import clock_notes
-from otp.core.cluster import ACTIVE, IDLE, STALE_SHARE, ClusterView, NodeReport
 from otp.core.requests import Condition
-from otp.core.states import STATES
+from otp.core.status.clocks import clock_notes
+from otp.core.status.states import STATES
+from otp.core.text import shell_word
+from otp.core.views.cluster import ACTIVE, IDLE, STALE_SHARE, ClusterView, NodeReport
 
 _STATE_TEXTS: dict[str, str] = {name: state.text for name, state in STATES.items()}
 
@@ -80,7 +81,7 @@ def not_running(
                 cause = (
                     f'its state on {name}, which holds it, is "{_STATE_TEXTS.get(state, state)}"'
                 )
-                yield address, f"runs nowhere: {cause}; see `otp logs {address}` there"
+                yield address, f"runs nowhere: {cause}; see `otp logs {shell_word(address)}` there"
 
 
 def is_settling(view: ClusterView) -> bool:
@@ -104,8 +105,8 @@ def _why_unheld(view: ClusterView, address: str) -> str:
     if states - {"stopped"} == {IDLE}:  # it has `autostart: false`, so nobody expects it to run
         return ""
     if states == {"stopped"}:
-        return f"it is stopped on every node; use `otp start {address}`"
-    return f"no node holds it; see `otp logs {address}` on each node"
+        return f"it is stopped on every node; use `otp start {shell_word(address)}`"
+    return f"no node holds it; see `otp logs {shell_word(address)}` on each node"
 
 
 def disagreements(view: ClusterView) -> Iterator[tuple[str, str]]:

@@ -62,7 +62,7 @@ def journal_prefix(node: str, path: str, stream: Stream) -> bytes:
 
 def syslog_prefix(at: float, path: str, stream: Stream) -> bytes:
     """Returns the beginning of a message of RFC 3164, without a host, as syslog(3) writes it."""
-    clock = time.strftime("%b %e %H:%M:%S", time.localtime(at))
+    clock = time.ctime(at)[4:19]  # the month must be in English, and `%b` follows the locale
     return f"<{FACILITY + PRIORITIES[stream]}>{clock} {short_path(path)}: ".encode()
 
 

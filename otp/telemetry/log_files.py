@@ -46,7 +46,7 @@ from otp.core.node_files.log_names import (
 from otp.core.system import safe_paths
 from otp.core.system.safe_paths import ROOT, UnsafePath, open_regular
 from otp.core.tree import LOG_FILES, LogFile, LogFormat
-from otp.telemetry.log_format import LogLine, decode, raw_line, time_in
+from otp.telemetry.log_format import LogLine, decode, may_be_log_line, raw_line, time_in
 
 OPEN_MAX = 256
 """Files that are open at a time. Beyond it, the one with the oldest write is closed."""
@@ -469,7 +469,7 @@ _ENDS = re.compile(f"{phrases.EXITED}|{phrases.DID_NOT_START}").match
 """How the reports begin that a child has ended (`reports.report_text`)."""
 
 
-class _Source(NamedTuple):
+class Source(NamedTuple):
     """A log file. With a `path`, only the lines of this path count, since children may share it.
 
     In a `raw` file, all lines of programs count. `start` is its size when it became the log file.
@@ -491,33 +491,33 @@ class _Source(NamedTuple):
         """Opens the log file, or a rotated one, to read. Raises OSError."""
         return open(open_regular(file, also=self.user), "rb")
 
-    def is_same(self, other: _Source) -> bool:
+    def is_same(self, other: Source) -> bool:
         """Returns whether both are the same, also if the link was deleted and made again."""
         return self._replace(start=0) == other._replace(start=0)
 
     def decode(self, lines: list[bytes], path: str, at: float) -> list[LogLine]:
         """Decodes the lines that count. `at` is the time of raw ones, `path` that of the file."""
         if self.raw:
-            return [raw_line(line, at, self.path) for line in lines if not _node_line(line, path)]
+            return [raw_line(line, at, self.path) for line in lines if not node_line(line, path)]
         decoded = _decode_lines(lines, path)
         return [line for line in decoded if line.path == self.path] if self.path else decoded
 
 
-def _source(folder: str, name: str) -> _Source:
+def _source(folder: str, name: str) -> Source:
     """Returns where the lines are that a file in the log folder has, or links to."""
     link = read_link(folder, name) if name.endswith(LINK) else None
     if link is None:
-        return _Source(folder, name)
+        return Source(folder, name)
     folder, name = os.path.split(link.file)
-    return _Source(folder, name, link.path, link.format == "raw", link.start, link.user)
+    return Source(folder, name, link.path, link.format == "raw", link.start, link.user)
 
 
-def _merged(sources: Iterable[_Source]) -> list[_Source]:
+def _merged(sources: Iterable[Source]) -> list[Source]:
     """Merges raw files that several children share, since nobody knows who wrote which line.
 
     The lines have the path that is above all of these children.
     """
-    merged: dict[tuple[object, ...], _Source] = {}
+    merged: dict[tuple[object, ...], Source] = {}
     for source in sources:
         key = source[:2] if source.raw else source
         other = merged.get(key, source)
@@ -525,6 +525,11 @@ def _merged(sources: Iterable[_Source]) -> list[_Source]:
         path = os.path.commonpath([source.path, other.path]) if is_shared else source.path
         merged[key] = source._replace(path=path)
     return list(merged.values())
+
+
+def sources_of(folder: str, names: Iterable[str]) -> list[Source]:
+    """Returns where the lines of these files and links are, with a shared raw file only once."""
+    return _merged(_source(folder, name) for name in names)
 
 
 def _names_in(folder: str) -> list[str]:
@@ -545,7 +550,7 @@ def find_logs(folder: str) -> dict[str, str]:
     return files
 
 
-def _last_path(source: _Source) -> str | None:
+def _last_path(source: Source) -> str | None:
     """Returns the path of the last line of a log, or that of its raw file."""
     # The newest file nearly always tells. Finding the rotated ones takes a listing of the folder,
     # which logs cannot share: it would lack the files that are rotated meanwhile.
@@ -575,7 +580,12 @@ def latest_logs(folder: str, path: str, count: int) -> list[str]:
     return [name for _, name in sorted(found, reverse=True)[:count]]
 
 
-def _path_of(source: _Source, file: str) -> str:
+def is_raw(folder: str, name: str) -> bool:
+    """Returns whether a log file lacks streams and exact times. `name` is from `latest_logs`."""
+    return _source(folder, name).raw
+
+
+def path_of(source: Source, file: str) -> str:
     """Returns the path of a log file: from its first line, or from its name if that was removed."""
     with source.open(file) as stream:
         path = path_in(stream.readline(LINE_BYTES_MAX))
@@ -596,7 +606,7 @@ def last_lines(
     With a `stream`, only its lines count.
     """
     lines: list[LogLine] = []
-    for source in _merged(_source(folder, name) for name in names):
+    for source in sources_of(folder, names):
         untimed_max = UNTIMED_MAX if since else count
         newest = takewhile(lambda line: line.at >= since, _read_backwards(source, untimed_max))
         wanted = (line for line in newest if stream in (None, line.stream) and line.at <= until)
@@ -612,7 +622,7 @@ def last_error(folder: str, path: str) -> str:
     """
     source = _source(folder, link_name(path))
     if not source.path:
-        source = _Source(folder, file_name(path))
+        source = Source(folder, file_name(path))
     try:
         with source.open(source.file) as stream:
             stream.seek(max(0, os.fstat(stream.fileno()).st_size - BLOCK_BYTES))
@@ -630,7 +640,7 @@ def last_error(folder: str, path: str) -> str:
     return ""
 
 
-def _read_backwards(source: _Source, untimed_max: int = UNTIMED_MAX) -> Iterator[LogLine]:
+def _read_backwards(source: Source, untimed_max: int = UNTIMED_MAX) -> Iterator[LogLine]:
     """Yields the lines of a log file and its rotated files, the newest first.
 
     It stops after `untimed_max` lines in a row that contain no time, if the file is raw.
@@ -644,7 +654,7 @@ def _read_backwards(source: _Source, untimed_max: int = UNTIMED_MAX) -> Iterator
     yield from _read_files_backwards(source, files, untimed_max)
 
 
-def _read_files_backwards(source: _Source, files: list[str], untimed_max: int) -> Iterator[LogLine]:
+def _read_files_backwards(source: Source, files: list[str], untimed_max: int) -> Iterator[LogLine]:
     for file in reversed(files):
         try:
             with source.open(file) as stream:
@@ -652,7 +662,7 @@ def _read_files_backwards(source: _Source, files: list[str], untimed_max: int) -
                     if (yield from _read_raw_backwards(stream, source.path, untimed_max)):
                         continue
                     return
-                path = _path_of(source, file)
+                path = path_of(source, file)
                 for lines in _blocks_backwards(stream):
                     # Decodes the last line alone, since `find_logs` needs no other.
                     yield from source.decode(lines[-1:], path, 0.0)
@@ -672,7 +682,7 @@ def _read_raw_backwards(
     at, untimed = os.fstat(stream.fileno()).st_mtime, 0
     for lines in _blocks_backwards(stream):
         for line in reversed(lines):
-            earlier = _node_line(line, path)
+            earlier = node_line(line, path)
             found = earlier.at if earlier else time_in(line)
             untimed = untimed + 1 if found is None else 0
             if untimed > untimed_max:
@@ -697,8 +707,10 @@ def _blocks_backwards(stream: BinaryIO) -> Iterator[list[bytes]]:
         end, size = start, BLOCK_BYTES if lines else 2 * size
 
 
-def _node_line(line: bytes, path: str) -> LogLine | None:
+def node_line(line: bytes, path: str) -> LogLine | None:
     """Returns a line that the node has written to a raw file while it had another format."""
+    if not may_be_log_line(line):
+        return None
     found = _decode_lines([line], path)
     return found[0] if found and found[0].path == path else None
 
@@ -717,7 +729,7 @@ def _decode_lines(lines: list[bytes], path: str) -> list[LogLine]:
 class _Tail:
     """Reads the new lines of one log file, also after a rotation."""
 
-    def __init__(self, source: _Source, start: int | None) -> None:
+    def __init__(self, source: Source, start: int | None) -> None:
         """Starts at this position of the file, or at its end."""
         self.source = source
         self._fd = open_regular(source.file, also=source.user)
@@ -776,7 +788,7 @@ class _Tail:
         while data := os.read(self._fd, READ_BYTES):
             lines = (self._incomplete_line + data).split(b"\n")
             self._incomplete_line = lines.pop()
-            self._path = self._path or self.source.path or _path_of(self.source, self.source.file)
+            self._path = self._path or self.source.path or path_of(self.source, self.source.file)
             decoded += self.source.decode(lines, self._path, os.fstat(self._fd).st_mtime)
         return decoded
 

@@ -6,6 +6,7 @@ import json
 import re
 import time
 from datetime import datetime
+from functools import lru_cache
 from typing import Literal, cast
 
 import msgspec
@@ -49,6 +50,8 @@ class _AnyObject(msgspec.Struct, frozen=True):
 
 
 _decode_json = msgspec.json.Decoder(_JsonLine).decode
+_decode_json_lines = msgspec.json.Decoder(_JsonLine).decode_lines
+_decode_plain_lines = msgspec.json.Decoder(LogLine).decode_lines
 _decode_object = msgspec.json.Decoder(_AnyObject).decode
 _decode_objects = msgspec.json.Decoder(_AnyObject).decode_lines
 _decode_string = msgspec.json.Decoder(str).decode
@@ -58,7 +61,9 @@ _ESCAPED = {
     if character != "\n"
 }
 """Characters that a JSON string cannot contain, except for the end of a line."""
-_TEXT = re.compile(r"(\S+) (?:(\S+) )??(stdout|stderr|report) (.*)", re.DOTALL)
+_CLOCK = r"[0-9-]{10}T[0-9:]{8}\.[0-9]{1,6}(?:Z|[+-][0-9:]{4,8})"
+_TEXT = re.compile(rf"({_CLOCK}) (?:(\S+) )??(stdout|stderr|report) (.*)", re.DOTALL)
+_TEXT_LINES = re.compile(f"^{_TEXT.pattern}\n", re.MULTILINE)
 
 
 def decode(data: bytes, path: str = "") -> LogLine:
@@ -67,15 +72,47 @@ def decode(data: bytes, path: str = "") -> LogLine:
     Raises ValueError.
     """
     if data.startswith(b"{"):
-        found = _decode_json(data)
-        raw = bytes(found.line)
-        text = _decode_string(raw) if raw.startswith(b'"') else raw.decode()
-        return LogLine(found.at, found.node, found.path, found.stream, text)
+        return _with_text(_decode_json(data))
     match = _TEXT.fullmatch(data.decode(errors="replace"))
     if match is None:
         raise ValueError("not a log line")
-    at = datetime.strptime(match[1], "%Y-%m-%dT%H:%M:%S.%f%z").timestamp()
-    return LogLine(at, "", match[2] or path, cast(Stream, match[3]), match[4])
+    return LogLine(_seconds(match[1]), "", match[2] or path, cast(Stream, match[3]), match[4])
+
+
+def may_be_log_line(data: bytes) -> bool:
+    """Returns False for most lines that `decode` rejects, and is much faster at that."""
+    return data.startswith(b"{") or data[10:11] == b"T"
+
+
+def decode_block(data: bytes, path: str) -> list[LogLine]:
+    """Decodes many complete lines of one format at once, which is several times faster.
+
+    Raises ValueError if they need `decode`, since one is damaged or has the other format.
+    """
+    if not data.startswith(b"{"):
+        parts = _TEXT_LINES.findall(data.decode(errors="replace"))
+        if len(parts) != data.count(b"\n"):
+            raise ValueError("not only log lines")
+        return [
+            LogLine(_seconds(clock), "", own or path, stream, text)
+            for clock, own, stream, text in parts
+        ]
+
+    try:
+        return _decode_plain_lines(data)
+    except msgspec.ValidationError:  # a program has written JSON objects
+        return [*map(_with_text, _decode_json_lines(data))]
+
+
+def _with_text(found: _JsonLine) -> LogLine:
+    raw = bytes(found.line)
+    text = _decode_string(raw) if raw.startswith(b'"') else raw.decode()
+    return LogLine(found.at, found.node, found.path, found.stream, text)
+
+
+@lru_cache(maxsize=1)  # the lines of one read have the same time
+def _seconds(clock: str) -> float:
+    return datetime.fromisoformat(clock).timestamp()
 
 
 def raw_line(data: bytes, at: float, path: str) -> LogLine:
@@ -89,6 +126,7 @@ SEARCHED_BYTES = 300
 ISO_BYTES = 64
 """Other programs begin with the time, or have a level or a key before it. Later it is text."""
 
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _ACCESS_TIME = re.compile(r"\[(\d\d/[A-Z][a-z][a-z]/\d{4}:\d\d:\d\d:\d\d [+-]\d{4})\]")
 _ISO_TIME = re.compile(
     r"(?<!\d)(\d{4})([-/])(\d\d)\2(\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d{1,6})\d*)?"
@@ -105,7 +143,7 @@ def time_in(line: bytes) -> float | None:
     text = line[:SEARCHED_BYTES].decode("latin-1")
     try:
         if match := _ACCESS_TIME.search(text):
-            return datetime.strptime(match[1], "%d/%b/%Y:%H:%M:%S %z").timestamp()
+            return _access_seconds(match[1])
         if (match := _ISO_TIME.search(text)) and match.start() < ISO_BYTES:
             year, _, month, day, clock, fraction, zone = match.groups("")
             at = f"{year}-{month}-{day}T{clock}.{fraction:0<6}{zone}"
@@ -113,6 +151,14 @@ def time_in(line: bytes) -> float | None:
     except ValueError, OverflowError:
         pass  # such as month 13
     return None
+
+
+@lru_cache(maxsize=16)  # a busy server writes many lines in a second
+def _access_seconds(text: str) -> float:
+    """Converts `20/Dec/2026:12:44:21 +0000`. Its month is in English, unlike that of `%b`."""
+    month = _MONTHS.index(text[3:6]) + 1
+    iso = f"{text[7:11]}-{month:02}-{text[:2]}T{text[12:20]}{text[21:]}"
+    return datetime.fromisoformat(iso).timestamp()
 
 
 def valid_utf8(lines: bytes) -> bytes:
@@ -216,12 +262,15 @@ class Prefixes:
             self._colour[path] = _COLOURS[len(self._colour) % len(_COLOURS)]
             self._width = max(self._width, min(len(path), PATH_CHARS_MAX))
 
-    def lines(self, path: str, lines: str) -> str:
-        """Returns lines of a path with their prefix. Each line ends with a newline."""
+    def of(self, path: str) -> str:
+        """Returns the prefix of a path."""
         self.add(path)
         prefix = f"{path:<{self._width}} | "
-        if self.colours:
-            prefix = f"\x1b[{self._colour[path]}m{prefix}{_RESET}"
+        return f"\x1b[{self._colour[path]}m{prefix}{_RESET}" if self.colours else prefix
+
+    def lines(self, path: str, lines: str) -> str:
+        """Returns lines of a path with their prefix. Each line ends with a newline."""
+        prefix = self.of(path)
         return "".join(
             [
                 f"{prefix}{strip_control_sequences(line, colours=self.colours)}\n"

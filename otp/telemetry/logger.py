@@ -18,6 +18,7 @@ import os
 import re
 import socket
 import stat
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -211,12 +212,10 @@ class Logger:
         )
         self._store = self._new_store(LogConfig())  # only the tasks of the writer may use the disk
         self._waiting_for_disk: dict[_Pipe, None] = {}
-        self._reports_stalls = False
         self._output = "none"
         self._prefixes: Prefixes | None = None
         self._node_name = ""
         self._finished_at: dict[str, float] = {}  # when the last output of a path was read
-        self._reports_unfinished = False
         self._unfinished: dict[_Pipe, float] = {}  # lines that have grown, and when they last did
         self._show_timer: Timer | None = None
 
@@ -261,11 +260,8 @@ class Logger:
     def _start(self, config: LoggerConfig) -> None:
         self._node_name, logs = config.node, config.logs
         self._store = self._new_store(logs)
-        self._reports_unfinished = config.reports_unfinished
-        self._reports_stalls = config.reports_stalls
         self._writer.drops = logs.on_stall == "drop"
-        if config.reports_drops:
-            self._store.on_drop = self._writer.news.append
+        self._store.on_drop = self._writer.news.append
         self._output = _choose_output() if logs.output == "auto" else logs.output
         if logs.output == "journald" or logs.output == "syslog":
             self._daemon = LogDaemon(
@@ -292,10 +288,8 @@ class Logger:
         return LogStore(files, self._reactor.now, lambda text: news.append(LoggerProblem(text)))
 
     def _send_news(self, message: Control) -> None:
-        if not isinstance(message, DiskStalled):
-            self._node.send(message)
-        elif self._reports_stalls:
-            self._node.send(message)
+        self._node.send(message)
+        if isinstance(message, DiskStalled):
             self._node.flush()  # the writer may be blocking the event loop
 
     def _log_report(self, report: LogReport) -> None:
@@ -471,7 +465,7 @@ class Logger:
     # ------------------------------------------------------------ unfinished lines
 
     def _match_unfinished(self, pipe: _Pipe, new_bytes: int) -> None:
-        if not self._reports_unfinished or pipe.pattern is None or pipe.early_match is None:
+        if pipe.pattern is None or pipe.early_match is None:
             return
         end = pipe.splitter.peek(new_bytes + log_unfinished.MATCH_BYTES_MAX)
         text = log_unfinished.decode(end)
@@ -481,7 +475,7 @@ class Logger:
 
     def _show_later(self, pipe: _Pipe) -> None:
         """Most lines are finished by the next read, so the node hears only of those that last."""
-        if not self._reports_unfinished or pipe.format is None:
+        if pipe.format is None:
             return
         if pipe.begun_at is None:
             pipe.begun_at = self._reactor.now()
@@ -656,3 +650,7 @@ def serve(control: socket.socket) -> int:
     gc.enable()
     Logger(control).run()
     return 0
+
+
+if __name__ == "__main__":  # see `otp.upgrade.output`
+    sys.exit(serve(socket.socket(fileno=os.dup(0))))

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from otp.core.imports import import_limit
 from otp.core.messages import Reason
-from otp.core.paths import is_in_any
 from otp.core.protocol.frames import Failure
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import DeployInfo
-from otp.core.states import is_down, is_in_crash_loop
+from otp.core.status.states import is_down, is_in_crash_loop
+from otp.core.text import shell_word
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release, Reuse
 from otp.spec.diff import AnyChange, Replace
@@ -124,7 +125,6 @@ class CodeChange:
                 raise
             # After a real switch, the children that the old code has held up may start at last.
             if self._switches_release and not self.is_unchanged:
-                self.outgoing.retry_migrations()
                 yield from self.next_step.await_starts()
             self._report(has_failed=False)
             self.summary.report(step="")
@@ -228,7 +228,6 @@ class CodeChange:
                 return
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or above.child(process.spec.id).is_recurring
-            # An older node may load this file, and its specs lack the field.
             may_finish |= getattr(process.spec, "recycle", None) is True
             # A rebuilt child is starting. Even a normal exit fails, unless it is meant to finish.
             if self._rebuilding and is_in_any(process.address, [self._rebuilding]):
@@ -414,7 +413,7 @@ class CodeChange:
         if stale := self.stale(rollout):
             raise UpdateAborted(
                 f"{stale[0].display_path} keeps restarting",
-                advice=f"see `otp logs {stale[0].display_path}`",
+                advice=f"see `otp logs {shell_word(stale[0].display_path)}`",
             )
 
     def _jobs(self) -> Iterator[str]:
@@ -504,7 +503,7 @@ class CodeChange:
             raise UpdateAborted(
                 f"{display_path} did not start: {start_problem(answer)}",
                 outcome="it was not running before either",
-                advice=f"use `otp stop {display_path}` to leave it out",
+                advice=f"use `otp stop {shell_word(display_path)}` to leave it out",
             )
         self.summary.count(member.display_path, "replace")
 
@@ -607,6 +606,8 @@ class CodeChange:
         # These are the rules of `otp status`. A child in a crash loop may be up for a moment.
         now = time.time()
         if any(is_down(row) or is_in_crash_loop(row, now) for row in rows(root)):
+            return False
+        if self.next_step.had_crash_loop:  # a trial that it has passed since has reset its count
             return False
         # Nor may this line contradict the advice that follows it, which has rules of its own.
         return not self.next_step.text(has_failed=True)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from otp.core import previous_release
 from otp.core.loop.containment import contained
 from otp.core.messages import Reason
 from otp.core.protocol.release import MODULE, CallsCheck, DataCheck, Verdict
@@ -106,7 +107,7 @@ class DataChecker:
         order = CallsCheck(
             run_dir=self._spawner.run_dir,
             verdict_file=str(self._file),
-            senders=dict.fromkeys(senders, True),
+            senders=dict.fromkeys(senders, previous_release.SUPPORTED),
             receivers={
                 at: payloads.index(spec.payload) if spec else None for at, spec in receivers.items()
             },

@@ -9,7 +9,8 @@ step 3.
 4. Save the code as a release (`otp.releases.save`), and import it
    (`otp.supervisor.releases.fork_servers`).
 5. Check the code against durable data (`durable.py`). Check that shards can fail over
-   (`shard_guard.py`), and that workers can hand over their state (`hand_overs.py`).
+   (`shard_guard.py`), and that workers can hand over their state (`hand_overs.py`). Run the
+   `check` of each child that will be replaced (`checks.py`).
 6. Run the release's migrations (`ready: exit`), then start added children.
 7. Replace the release's processes (`replace.py`). Each finishes its calls, while the mailroom holds
    its messages (`otp.node.replacements`).
@@ -25,7 +26,8 @@ A failure or cancellation before the commit leads to `Deployer._undo`. First, it
 specs and variables to every later start (`rollout.py`), because supervisors keep restarting
 children meanwhile. Then it repeats step 7 in reverse order, restores the order of starts within
 each group, and removes the added children. Finally, it waits for restarts, and names the children
-that are down (`recovery.py`). Migrations are not undone (`migrations.py`).
+that are down (`recovery.py`). Migrations are not undone, so the old release's own are
+skipped from then on (`migrations.py`).
 
 `Deployer.rollback` deploys the previous release, without saving or migrations. Unlike an undo, it
 reads each `env_file` again, so that it cannot bring back a revoked password. If the node has
@@ -44,6 +46,7 @@ from msgspec.structs import replace
 from otp.core.protocol.frames import Failure
 from otp.core.protocol.release import NO_LINK
 from otp.core.requests import Deploy, RestartChild
+from otp.core.text import shell_word
 from otp.core.tree import WireChild, WireSupervisor
 from otp.releases.current_link import link_problem, move_link
 from otp.releases.remembered import Unusable
@@ -63,8 +66,10 @@ from otp.spec.diff import (
 )
 from otp.spec.groups import GROUP_STRATEGIES
 from otp.spec.replicas import expanded
+from otp.spec.scaling import group_sizes, unedited, with_scaling
 from otp.supervisor import events as e
-from otp.supervisor.releases.memory import deploy_command
+from otp.supervisor.releases.memory import Migrations, deploy_command
+from otp.updates.checks import require_checks, restarted_by
 from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import (
     DeployPlan,
@@ -80,10 +85,10 @@ from otp.updates.durable import DurableSteps
 from otp.updates.hand_overs import RESTARTS_WHOLE, require_hand_overs, with_state
 from otp.updates.migrations import (
     MigrationWatch,
+    await_holding_runs,
     await_run,
+    end_waits,
     holding_migrations,
-    keeps_failing,
-    skip_failing,
 )
 from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
@@ -118,7 +123,7 @@ class Deployer:
         self._durable = durable
         self._memory = code.releases.memory
         self._migrations = migrations
-        self._migrates = update.kind == "deploy"
+        self._wanted: Migrations = "as usual" if update.kind == "deploy" else "none"
         self._reloader = Reloader(update, code.replacer, holding=self._holding)
         # An undo, and the steps after the commit, must not be left half done.
         self._final_reloader = Reloader(
@@ -135,11 +140,14 @@ class Deployer:
         if folder not in ("", table.current.code.folder) and not self._releases.link:
             raise UpdateAborted(NO_LINK, outcome=UNCHANGED)
         before = expanded(self._supervisors.tree)
-        tree = expanded(request.tree or before)
+        tree = before
+        file_sizes = self._supervisors.file_sizes
+        if request.tree is not None:
+            file_sizes = unedited(file_sizes, request.tree)
+            tree = with_scaling(expanded(request.tree), before, file_sizes)
         if request.no_migrate:
-            self._migrates = False
+            self._wanted = "none"
             changes = self._plan_without_migrations(before, tree)
-            self._require_skippable(changes)
         else:
             changes = self._plan(before, tree, migrate=request.migrate)
         force = request.force or self._code.inputs.has_outdated_variables()
@@ -150,13 +158,19 @@ class Deployer:
             request.setup,
             reuse="none" if force else "newest",
         )
-        # The code is unchanged, so only changed migrations run, unless `--migrate` asks for all.
-        if new is table.current and not request.migrate:
+        if request.migrate:
+            # For another release, this would also let the outgoing migrations run.
+            if self._memory.is_current(new):
+                self._wanted = "all"
+        elif self._memory.is_current(new) and self._memory.is_skipping:
+            changes = replace(changes, migrations={})  # they are still older than the data
+        elif new is table.current:  # the code is unchanged, so only changed migrations run
             changed = {address for address, switch in changes.specs.items() if switch.needs_restart}
             migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
             changes = replace(changes, migrations=migrations)
 
         def record() -> None:
+            self._supervisors.file_sizes = file_sizes
             # Code and tree are the same, so there is no step to roll back. Only the pins go.
             if new is table.current and not plan(before, tree):
                 table.pins = {}
@@ -167,6 +181,7 @@ class Deployer:
                 history.deployed(before, tree, length=len(table.history))
 
         yield from self._switch(new, tree, changes, record)
+        self._report.note_scaling(tree, file_sizes)
 
     def rollback(self, history: TreeHistory) -> Steps[None]:
         """Switches to the previous release or, after `--new-code`, back to the current one."""
@@ -175,7 +190,7 @@ class Deployer:
                 yield from self._roll_back(history)
         except UpdateAborted as error:
             # A rollback never skips a release, so repeating it would fail in the same way.
-            has_tried = self._code.has_begun_loading and not self._releases.table.is_mixed
+            has_tried = self._code.has_begun_loading and not self._releases.table.has_new_code
             has_failed = error.state == "failed" and not self._trial.is_committed
             if has_tried and has_failed and (advice := self._memory.further_back()):
                 self._note(advice)
@@ -185,12 +200,13 @@ class Deployer:
     def _roll_back(self, history: TreeHistory) -> Steps[None]:
         table = self._releases.table
         now = expanded(self._supervisors.tree)
-        is_partial = table.is_mixed
+        is_partial = table.has_new_code
         # No release is in memory to go back to, but an earlier run of the node may have had one.
         if not (is_partial or table.history):
             return (yield from self._roll_back_to_remembered(now, history))
         new = table.current if is_partial else table.history[-1]
         tree = history.of_current(now) if is_partial else history.previous(now)
+        self._report.note_additions(tree)
         yield from self._code.inputs.before_rollback(new, tree)
         if self._supervisors.singletons is not None:  # the command does not know the earlier tree
             for note in notes_on_removed_singletons(now, tree):
@@ -202,11 +218,14 @@ class Deployer:
             else:
                 table.commit(new, back=True)
             history.rolled_back(length=len(table.history))
+            # A size that the rollback changes is no longer that of `otp scale`.
+            for address, _ in group_sizes(now).items() - group_sizes(tree).items():
+                self._supervisors.file_sizes.pop(address, None)
 
         # Unlike an undo, this reads the env files: it must not bring back a revoked password.
         yield from self._switch(new, tree, self._plan_without_migrations(now, tree), record)
 
-    def _roll_back_to_remembered(self, tree: WireSupervisor, history: TreeHistory) -> Steps[None]:
+    def _roll_back_to_remembered(self, now: WireSupervisor, history: TreeHistory) -> Steps[None]:
         """Switches to a folder that ran before the node's start. Its tree is not known."""
         try:
             folder = self._memory.previous()
@@ -217,6 +236,8 @@ class Deployer:
             "if that release needs another tree, put it in the tree file, and use "
             f"`{deploy_command(folder)}`"
         )
+        tree = history.of_current(now)  # that folder lacks the classes that reloads have added
+        self._report.note_additions(tree)
         new = yield from self._code.save(tree, folder, reuse="none")
 
         def record() -> None:
@@ -224,7 +245,7 @@ class Deployer:
             self._releases.table.commit(new, back=True)
             history.rolled_back(length=0)
 
-        yield from self._switch(new, tree, self._plan_without_migrations(tree, tree), record)
+        yield from self._switch(new, tree, self._plan_without_migrations(now, tree), record)
 
     def _switch(
         self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]
@@ -233,7 +254,7 @@ class Deployer:
         if self._update.is_dry_run:
             return (yield from self._take_steps(new, tree, changes, record))
         aborted = None
-        with self._migrations.deploying():
+        with self._migrations.deploying(self._wanted):
             try:
                 with aborting():
                     yield from self._take_steps(new, tree, changes, record)
@@ -274,6 +295,11 @@ class Deployer:
         yield from self._check_shards(rollout, changes, upgrading)
         if not self._replacer.discards_state:
             yield from require_hand_overs(self._update, self._code, rollout, changes)
+        if self._update.kind == "deploy":
+            planned = plan(before, tree)
+            stale = [member.address for member in self._code.stale(rollout)]
+            restarting = {*stale, *upgrading, *restarted_by(before, planned)}
+            yield from require_checks(self._update, restarting, changes=planned, release=new)
         idle = without_keys(self._supervisors)  # now, since the deploy itself may stop keys
         if self._update.is_dry_run:
             self._report.note_programs(changes)
@@ -315,19 +341,21 @@ class Deployer:
             rest = f"{new.name} is deployed, but the rest of the tree is not"
             raise UpdateAborted(error, error.state, outcome=rest, advice="see `otp diff`") from None
         self._report.note_untested(idle)
-        # This is `--no-migrate`. A rollback runs no migration either, but never skips one.
-        if self._update.kind == "deploy" and not self._migrates:
-            yield from self._skip_migrations(new)
+        if self._update.kind == "deploy" and self._wanted == "none":
+            yield from self._get_past_migrations(new)
+        else:
+            yield from end_waits(self._update, also_stopped=False)
 
-    def _skip_migrations(self, new: Release) -> Steps[None]:
+    def _get_past_migrations(self, new: Release) -> Steps[None]:
+        """Ends `--no-migrate`, which has failed if children still wait for a migration."""
         self._update.is_migrating = True
         self._summary.report(step="migrating")
-        for path in (yield from skip_failing(self._update, self._releases)):
-            self._note(f"skipped {path}; the children that waited start now")
-            self._update.is_migrating = False
-            self._summary.report(step="reloading")
-            self._code.next_step.has_skipped = True
-            yield from self._code.next_step.await_starts()  # they may have migrations of their own
+        yield from await_holding_runs(self._update)
+        self._update.is_migrating = False
+        self._summary.report(step="reloading")
+        yield from end_waits(self._update, also_stopped=True)
+        if holding_migrations(self._supervisors):
+            yield from self._code.next_step.await_starts()
         if holding := holding_migrations(self._supervisors):
             raise UpdateAborted(
                 f"{new.name} is deployed, but {holding[0].display_path} was not skipped"
@@ -347,21 +375,6 @@ class Deployer:
     def _plan_without_migrations(self, before: WireSupervisor, tree: WireSupervisor) -> DeployPlan:
         # With `migrate`, changed migrations get their specs at the commit. A reload would run them.
         return replace(self._plan(before, tree, migrate=True), migrations={})
-
-    def _require_skippable(self, changes: DeployPlan) -> None:
-        """A supervisor that starts afresh runs its migrations, as it does at a boot."""
-        for change in (*changes.added, *changes.rebuilt, *changes.later):
-            # Only a new or rebuilt supervisor matters: a single migration can be left unstarted.
-            if not isinstance(change, Add | Replace) or isinstance(change.spec, WireChild):
-                continue
-            # It contains a migration that would start with it.
-            if any(is_awaited(spec) and spec.autostart for spec in leaves(change.spec)):
-                row = self._report.rows([change])
-                raise UpdateAborted(
-                    f"--no-migrate cannot skip the migration in {row}, since that "
-                    f"supervisor is new or restarts; take it out of the tree for now",
-                    outcome=UNCHANGED,
-                )
 
     def _plan(
         self, before: WireSupervisor, tree: WireSupervisor, *, migrate: bool = False
@@ -413,7 +426,9 @@ class Deployer:
             elif (child := self._supervisors.child(address)).parent and not child.is_kept_stopped:
                 # A plain `otp stop` may have been forgotten. One with `--keep` needs no reminder.
                 path = self._report.row(path_of(address))
-                self._note(f"{path} is stopped, and did not run; use `otp start {path}`")
+                self._note(
+                    f"{path} is stopped, and did not run; use `otp start {shell_word(path)}`"
+                )
         self._update.is_migrating = False
         for added in changes.added:
             self._summary.report(step="adding")
@@ -465,16 +480,16 @@ class Deployer:
         if child.spec is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
         had_finished = child.has_finished
-        was_failing = keeps_failing(child)
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._update.work_on(path, "starting")
-        with self._releases.override_release(run, new):
+        address = "/".join(path)
+        # An old run may have passed during the wait, which says nothing about the data from now on.
+        self._memory.migration_begins(address, new)
+        launcher = self._supervisors.launcher
+        with self._releases.override_release(run, new), launcher.requested([address]):
             request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
             answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):
-            # A migration outside the release has no old code that could fail again.
-            if was_failing and self._releases.includes(spec):
-                self._code.outgoing.repaired_migrations.add(child.parent.address_of(id))
             self._update.child_updated(path, "finished")
             self._summary.count(self._report.row(path), "migrate")
             return
@@ -483,21 +498,30 @@ class Deployer:
             # Its siblings must not wait for this update.
             yield from self._update.ask(path, e.StartAfter(first="", ids=(id,)))
             raise UpdateAborted(f"{display_path} was interrupted", advice="see `otp events`")
-        self._memory.migration_failed(child.parent.address_of(id), new)
         if had_finished:  # which is still true of the release that stays
             child.forget()
             child.mark_finished()
-        raise UpdateAborted(
+        error = UpdateAborted(
             f"{display_path} failed: {start_problem(answer)}",
-            advice=f"see `otp logs {display_path}`",
+            advice=f"see `otp logs {shell_word(display_path)}`",
         )
+        # Only the user knows whether it is older: some alternate between two folders.
+        if new.code.folder in self._memory.earlier():
+            advice = f"to go back to an older release, use `{deploy_command(new.code.folder)}`"
+            raise UpdateAborted(error, advice=advice)
+        raise error
 
     def _start_new(self, rollout: Rollout, change: Add | Replace) -> Steps[None]:
         self._update.check_trial()
-        if self._migrates:
-            steps = self._reloader.apply(change)
-        else:
+        if self._wanted == "none":
             steps = self._apply_without_migration(self._reloader, change)
+        else:
+            steps = self._reloader.apply(change)
+            # A migration in an added or rebuilt child runs when that child starts.
+            own = filter(self._releases.includes, leaves(change.spec))
+            if any(is_awaited(spec) and spec.autostart for spec in own):
+                self._memory.migration_begins(address_of(change), rollout.new)
+                yield from self._remember()
 
         before = self._supervisors.tree
         try:
@@ -537,7 +561,7 @@ class Deployer:
         self._update.check_trial()
         if problem:
             raise UpdateAborted(problem)
-        self._memory.prepare(new, back=self._update.kind == "rollback", migrates=self._migrates)
+        self._memory.prepare(new, back=self._update.kind == "rollback")
         yield from self._remember()
         self._update.check_trial()
 
@@ -566,6 +590,8 @@ class Deployer:
         rollout.revert()
         self._trial.is_undoing = True
         self._update.is_migrating = False
+        if self._wanted == "all":  # that request has ended
+            self._memory.wanted = "as usual"
         self._summary.report(step="undoing")
         changes = plan(self._supervisors.tree, before)
         # New workers may need an added child, so it normally goes last. In a group restart,
@@ -606,7 +632,10 @@ class Deployer:
                 if child.is_queued or not child.waits_for_sibling:
                     continue
                 display_path, address = above.path_of(spec.id), above.address_of(spec.id)
-                answer = yield from self._update.ask(path_of(address), RestartChild(spec.id))
+                request: RestartChild | e.StartAfter = RestartChild(spec.id)
+                if is_awaited(spec):  # a start by name would run a migration that is to be skipped
+                    request = e.StartAfter(first="", ids=(spec.id,))
+                answer = yield from self._update.ask(path_of(address), request)
                 # Other refusals, such as that it runs by now, are no problem of the undo.
                 if isinstance(answer, Failure) and error_word(answer) == "start_failed":
                     problems.append(f"{display_path} did not start: {start_problem(answer)}")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.tree import EnvFile, WireChild, WireSupervisor, walk
 from otp.spec.diff import (
     Add,
@@ -23,12 +23,13 @@ from otp.spec.diff import (
     WireSpec,
     is_awaited,
     is_job,
-    is_replica_by_hand,
+    is_migration,
     plan,
     scaled,
     spec_at,
 )
 from otp.spec.replicas import is_replica_group
+from otp.spec.scaling import group_sizes
 from otp.supervisor.children import check_supervisor
 
 Includes = Callable[[WireChild], bool]
@@ -196,21 +197,13 @@ def _restored(
     before: WireSupervisor, deployed: WireSupervisor, now: WireSupervisor
 ) -> WireSupervisor:
     """Returns the tree `before` a deploy, but keeps the effect of any `otp scale` since then."""
-    deployed_sizes = _group_sizes(deployed)
-    earlier_sizes = _group_sizes(before)
-    for address, size in _group_sizes(now).items():
+    deployed_sizes = group_sizes(deployed)
+    earlier_sizes = group_sizes(before)
+    for address, size in group_sizes(now).items():
         # The group exists in all three trees, and somebody has scaled it since the deploy.
         if address in earlier_sizes and size != deployed_sizes.get(address, size):
             before = scaled(before, path_of(address), size)
     return before
-
-
-def _group_sizes(tree: WireSupervisor) -> dict[str, int]:
-    return {
-        address: len(spec.children)
-        for address, spec, _ in walk(tree)
-        if isinstance(spec, WireSupervisor) and is_replica_group(spec)
-    }
 
 
 # ---------------------------------------------------------------- kinds of children
@@ -227,21 +220,6 @@ def leaves(spec: WireSpec) -> list[WireChild]:
 
 def is_dynamic(spec: WireSupervisor) -> bool:
     return spec.strategy == "simple_one_for_one"
-
-
-def is_migration(spec: WireChild, above: WireSupervisor) -> bool:
-    starts_by_itself = spec.autostart and not is_replica_by_hand(spec, above)
-    return is_awaited(spec) and starts_by_itself and not is_dynamic(above)
-
-
-def failed_migration(root: WireSupervisor, problem: str) -> str:
-    """Returns the display path of the migration that a failed start names, or ""."""
-    for address, spec, above in walk(root):
-        path = f"{root.id}/{address}"
-        is_named = f" {path}: " in f" {problem}"
-        if is_named and isinstance(spec, WireChild) and is_migration(spec, above):
-            return path
-    return ""
 
 
 def runs_once(spec: WireChild, above: WireSupervisor) -> bool:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import DeployAction, WhyLeft
-from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
+from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor, walk
 from otp.releases.table import Release, is_task
 from otp.spec.diff import (
     Add,
@@ -15,13 +15,14 @@ from otp.spec.diff import (
     Remove,
     Replace,
     is_job,
+    is_migration,
     plan,
 )
+from otp.spec.scaling import group_sizes
 from otp.updates.code_change import CodeChange
 from otp.updates.deploy_plan import (
     DeployPlan,
     address_of,
-    is_migration,
     is_one_child,
     leaves,
     path_of,
@@ -65,6 +66,25 @@ class DeployReport:
         for row in self._summary.info.children:
             if row.action == "migrate" and row.done:
                 self._summary.warn(f"{row.path} has run for {new.name}, and its changes remain")
+
+    def note_additions(self, tree: WireSupervisor) -> None:
+        """Says what a rollback to this tree does to the children that reloads gave new classes."""
+        staying = {address for address, _, _ in walk(tree)}
+        for address in self._releases.table.added:
+            origin = f"a reload has added {self._supervisors.listed([address])} since the deploy"
+            if address in staying:
+                self._note(f"{origin}; the old tree has it too, so it gets the old code")
+            else:
+                self._note(f"{origin}, so the rollback removes it; `otp reload` adds it again")
+
+    def note_scaling(self, tree: WireSupervisor, file_sizes: Mapping[str, int]) -> None:
+        """Names the groups that have another size in this tree than in the file."""
+        for address, size in group_sizes(tree).items():
+            if size != file_sizes.get(address, size):
+                self._note(
+                    f"{self._supervisors.listed([address])} stays at {size}, as `otp scale` has "
+                    f"set it; `otp reload` returns to the file's {file_sizes[address]}"
+                )
 
     def note_programs(self, changes: DeployPlan) -> None:
         """Names the programs that a rollback in place starts, since they get the newest files."""

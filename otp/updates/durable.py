@@ -11,8 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from functools import partial
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.protocol.release import Verdict, moved
+from otp.core.text import shell_word
 from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.diff import overlap
@@ -166,7 +167,8 @@ class DurableSteps:
             )
         self._summary.warn(
             f"{display_path} changes its `dir` to {after}, and its data stays in {before}; "
-            f"if it refuses calls, restore a backup or use `otp durable {display_path} --init`"
+            "if it refuses calls, restore a backup or use "
+            f"`otp durable {shell_word(display_path)} --init`"
         )
         return False
 

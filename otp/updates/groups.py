@@ -11,7 +11,7 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.requests import Condition
 from otp.core.tree import UpdateConfig, WireSupervisor, walk
 from otp.spec.diff import Path, is_job

@@ -14,8 +14,8 @@ from functools import partial
 from otp.core import phrases
 from otp.core.loop.containment import contained
 from otp.core.messages import Reason
-from otp.core.paths import is_in_any
 from otp.core.protocol.frames import NO_HOOKS_CODE
+from otp.core.protocol.paths import is_in_any
 from otp.core.tree import WireChild
 from otp.releases.table import Release
 from otp.spec.diff import Remove, Replace

@@ -1,6 +1,7 @@
-"""Notices when the data may be ahead of the running release, which only its next start would show.
+"""Tracks which migrations have passed, and gets the children past those that are skipped.
 
-Neither an undo nor a rollback runs the old release's migrations, but a start of the node does.
+After a rollback, an undo or `--no-migrate`, the data may be newer than the running release.
+`ReleaseMemory.skips` then says so, and the `Launcher` starts a no-op in the place of a migration.
 """
 
 from __future__ import annotations
@@ -8,33 +9,29 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from msgspec.structs import replace
-
 from otp.core.loop.containment import Contained
 from otp.core.messages import NORMAL, Reason
-from otp.core.protocol.frames import Failure
 from otp.core.requests import Condition
 from otp.core.tree import WireChild, walk
-from otp.spec.diff import Path, is_awaited
+from otp.spec.diff import Path, is_awaited, is_migration
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
+from otp.supervisor.launcher import SKIP
 from otp.supervisor.releases.manager import ReleaseManager
-from otp.supervisor.releases.memory import MIGRATION_REMEDY
-from otp.supervisor.running import Child, RunningSupervisor
+from otp.supervisor.releases.memory import Migrations
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
+from otp.supervisor.states import held_up_by, keeps_failing
 from otp.supervisor.supervisor import SupervisorRunner
-from otp.updates.deploy_plan import is_migration, path_of
-from otp.updates.held_up import held_up_by, stopped_blocker
+from otp.updates.deploy_plan import path_of
+from otp.updates.held_up import stopped_blocker
 from otp.updates.members import Member, members
-from otp.updates.recovery import WATCH_SECONDS_MAX
 from otp.updates.replace import TURN_SECONDS_MAX
 from otp.updates.steps import Steps
 from otp.updates.update import Update
 
 FIRST_RUN_SECONDS_MAX = 5.0
 """How long `--no-migrate` waits for a migration that has not failed yet, and so may hang."""
-_SKIP = ("/bin/sh", "-c", "echo skipped by otp deploy --no-migrate")
-"""Runs in the place of a migration, so that its supervisor goes on exactly as after a success."""
 
 
 class MigrationWatch:
@@ -47,156 +44,116 @@ class MigrationWatch:
         supervisors.exit_listeners.append(Contained(self._exited))
 
     @contextmanager
-    def deploying(self) -> Iterator[None]:
+    def deploying(self, wanted: Migrations) -> Iterator[None]:
         """Within the block, it is still open which release stays, so no note begins or ends."""
         self._is_deploying = True
+        self._releases.memory.wanted = wanted
         try:
             yield
         finally:
             self._is_deploying = False
+            self._releases.memory.wanted = "as usual"
             self._settle()
 
     def _exited(self, _: RunningSupervisor, __: int, process: ChildProcess, reason: Reason) -> None:
-        # Only a migration that has ended by itself has passed or failed.
-        if not is_awaited(process.spec) or process.stopping:
+        # Only a migration that has ended by itself has passed.
+        if not is_awaited(process.spec) or process.stopping or reason != NORMAL:
             return
+        if process.spec.command == SKIP:
+            return  # it has not run, so the next start must skip it too
         if self._is_deploying and process.release is None:
             return  # a program in place, for which only the deploy knows the release
         releases = self._releases
-        release = process.release or releases.table.current
-        if reason != NORMAL:
-            releases.memory.migration_failed(process.address, release)
-            return
-        releases.memory.migration_passed(process.address, release)
+        releases.memory.migration_passed(process.address, process.release or releases.table.current)
         if self._is_deploying:
             return
         self._settle()
-        if not releases.memory.is_saved:  # after a failure, the next start settles it again
+        if not releases.memory.is_saved:  # after a failure, the next start only skips once more
             releases.in_thread(releases.memory.save, lambda problem: None)
 
     def _settle(self) -> None:
-        """Ends the note if all migrations of the current release have passed."""
-        if self._releases.memory.migrated:
-            self._releases.memory.settle(self._addresses())
+        if self._releases.memory.is_skipping:
+            self._releases.memory.settle([*self._migrations()])
 
-    def _addresses(self) -> list[str]:
-        """With release folders, a migration outside them is the same for all releases."""
+    def _migrations(self) -> dict[str, WireChild]:
+        """With release folders, a step outside them is the same for all releases."""
         releases = self._releases
-        return [
-            address
+        return {
+            address: spec
             for address, spec, above in walk(expanded(self._supervisors.tree))
             if isinstance(spec, WireChild) and is_migration(spec, above)
             if releases.includes(spec) or not releases.link
-        ]
+        }
 
     def note(self) -> str:
         """Returns the note for the status and for the end of an update, or ""."""
-        memory = self._releases.memory
-        # A deploy has yet to decide which release stays, or no migration has left a doubt.
-        if self._is_deploying or not memory.migrated:
+        releases = self._releases
+        migrated = releases.memory.migrated
+        # A deploy has yet to decide which release stays, or all migrations run as usual.
+        if self._is_deploying or not releases.memory.is_skipping:
             return ""
-        addresses = memory.untested(self._addresses())
-        if not addresses:
-            return ""
-        failed = memory.failed(addresses)
-        paths = self._supervisors.listed(failed or addresses)
-        current = self._releases.table.current.name
-        state = f"{paths} has not passed for {current} yet"
-        if failed:
-            state = f"{paths} has failed for {current}"
-        remedy = MIGRATION_REMEDY
-        if memory.is_migrated_by_other:
-            state = f"release {memory.migrated} may have changed the data, and {state}"
-        else:
-            remedy = f"fix the cause (if the data is newer than the release, {remedy})"
+        migrations = self._migrations()
+        cause = f"release {migrated} may have changed the data"
 
-        children = map(self._supervisors.child, addresses)
-        # Children are held up now, which is more urgent than the next start of the node.
-        if any(keeps_failing(child) or held_up_by(child) for child in children):
-            condition = "" if failed else "if it fails or is stopped, "
+        # Without release folders, a new node remembers nothing, and so skips nothing.
+        if migrations and migrated and not releases.link:
             return (
-                f"{state}; {condition}`otp deploy --no-migrate` starts the children that wait for "
-                f"it; then {remedy}"
+                f"the next start of the node may fail: {cause}; restore the old files, and test "
+                f"{self._supervisors.listed(migrations)} with `otp deploy --migrate`; if it fails, "
+                "make it accept newer data, or reverse the newer migration"
             )
-        first = "" if self._releases.link else "restore the old files and "
-        advice = f"{first}test it with `otp deploy --migrate`; if it fails, {remedy}"
-        if failed:
-            advice = f"{remedy}; after that, `otp deploy --migrate` ends this note"
-        return f"the next start of the node may fail: {state}; {advice}"
+
+        skipped = [address for address, spec in migrations.items() if releases.includes(spec)]
+        if not skipped:
+            return ""
+        state = (
+            f"{self._supervisors.listed(skipped)} {'is' if len(skipped) == 1 else 'are'} skipped"
+        )
+        why = f", since {cause}" if migrated else ""
+        return (
+            f"{state} until you deploy another release{why}; only an emptied or restored "
+            "database needs `otp deploy --migrate`"
+        )
 
     def conditions(self) -> list[Condition]:
         """Returns the findings for `otp status`."""
         texts = {
             "untested_migration": self.note(),
-            "held_up": stopped_blocker(self._supervisors.root, self._releases.link),
+            "held_up": stopped_blocker(self._supervisors.root, self._releases),
         }
-        return [Condition(kind, text) for kind, text in texts.items() if text]
+        found = [Condition(kind, text) for kind, text in texts.items() if text]
+        if self._releases.memory.is_skipping:  # these have no text, since only commands need them
+            for member in migrations_of(self._supervisors):
+                if self._supervisors.launcher.would_skip(member.child):
+                    found.append(Condition("skipped_migration", "", member.display_path))
+        return found
 
 
-def skip_failing(update: Update, releases: ReleaseManager) -> Steps[list[str]]:
-    """Lets the children start that wait for a migration. Returns the skipped paths."""
+def await_holding_runs(update: Update) -> Steps[None]:
+    """Waits for the runs that hold children up. No update interrupts a migration."""
     for member in holding_migrations(update.supervisors):
-        if not member.child.has_failed_start:  # it may yet pass, and then nothing is skipped
-            yield from await_run(update, path_of(member.address), FIRST_RUN_SECONDS_MAX)
-
-    stopped = [
-        one.address for one in holding_migrations(update.supervisors) if not one.child.is_enabled
-    ]
-    # A stopped migration counts only if children wait for it.
-    unfinished = [
-        member
-        for member in migrations_of(update.supervisors)
-        if member.address in stopped or (member.child.is_enabled and not member.child.has_finished)
-    ]
-    # Skip only below supervisors that are stuck at a stopped or failing migration.
-    blocked = {
-        member.supervisor.address
-        for member in unfinished
-        if member.address in stopped or keeps_failing(member.child)
-    }
-    unfinished = [member for member in unfinished if member.supervisor.address in blocked]
-
-    # The later ones come first, or they would really run. Each then waits for the second request.
-    later = unfinished[1:]
-    skipped: list[str] = []
-    try:
-        for member in (*reversed(later), *unfinished):
-            if member.display_path in skipped:
-                continue
-            if (yield from _skip(update, member, waits=bool(skipped))):
-                releases.memory.migration_skipped(member.address)
-                skipped.append(member.display_path)
-    finally:
-        for member in unfinished:  # no child may keep waiting for this update
-            request = e.StartAfter(first="", ids=(member.entry.id,))
-            update.supervisors.request(member.supervisor.pid, request, lambda answer: None)
-    return skipped
+        seconds = TURN_SECONDS_MAX if member.child.has_failed_start else FIRST_RUN_SECONDS_MAX
+        yield from await_run(update, path_of(member.address), seconds)
 
 
-def _skip(update: Update, member: Member, *, waits: bool) -> Steps[bool]:
-    """Never interrupts a run. With `waits`, it first waits for the migration's turn."""
-    path = path_of(member.address)
+def end_waits(update: Update, *, also_stopped: bool) -> Steps[None]:
+    """Starts the failed migrations that are now skipped, so that the children behind them start."""
+    supervisors = update.supervisors
+    for address in [member.address for member in migrations_of(supervisors)]:
+        child = supervisors.child(address)  # only now, since its supervisor may have restarted
+        if child.process or child.waits_for_sibling or not supervisors.launcher.would_skip(child):
+            continue
+        if supervisors.end_pause(child):
+            continue
 
-    def child() -> Child:  # looked up each time, since its supervisor may restart during a wait
-        return update.supervisors.child(path)
-
-    if waits:
-        update.begin_wait(path)
-        yield from update.poll(lambda: child().waits_for_sibling, TURN_SECONDS_MAX)
-    yield from await_run(update, path, TURN_SECONDS_MAX)
-    # The real migration is still running, or has passed in the meantime.
-    if child().process or child().has_finished:
-        return False
-
-    run = replace(member.spec, kind="program", command=_SKIP, modules=())
-    request = e.ReplaceChild(path[-1], run=run, if_failed="fail", may_finish=True)
-    if isinstance((yield from update.ask(path, request)), Failure):
-        return False
-    if not child().is_enabled:  # it was stopped, and later deploys would leave it out
-        child().forget()
-        child().mark_finished()
-    yield from update.sleep(WATCH_SECONDS_MAX)  # the next child has yet to start, and may crash
-    return True
+        # No supervisor retries a migration that a request has stopped, or a deploy has seen fail.
+        if child.is_enabled:
+            is_due = keeps_failing(child)
+        else:
+            is_due = also_stopped and bool(held_up_by(child))
+        if is_due:
+            request = e.ReplaceChild(child.id, if_failed="fail", may_finish=True)
+            yield from update.ask(path_of(address), request)
 
 
 def await_run(update: Update, path: Path, seconds: float) -> Steps[None]:
@@ -222,8 +179,3 @@ def migrations_of(supervisors: SupervisorRunner) -> Iterator[Member]:
     for member in members(supervisors.root):
         if is_migration(member.spec, member.supervisor.spec):
             yield member
-
-
-def keeps_failing(child: Child) -> bool:
-    """Whether the last run of a migration has failed, and no earlier success still counts."""
-    return child.has_failed_start and not child.has_finished

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.releases.table import Release
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
@@ -60,6 +60,7 @@ class CodeRestarter:
         yield from self._replacer.guard.check(
             dict.fromkeys(self._update.paths), self._update.check_interrupted
         )
+        yield from self._restarter.require_checks(rolling=rolling, release=new)
         rollout = Rollout(table, new, scope=scope, specs={}, leaving=upgrading)
         with self._code.watching(rollout):
             try:
@@ -144,7 +145,8 @@ class CodeReloader:
         yield from self._code.import_release(new, tree)
         upgrading = yield from self._durable.check(new, tree)
         self._replacer.guard.expect_upgrades(upgrading)
-        yield from self._reload(planned, history, partial(self._apply_with_code, new, upgrading))
+        apply_change = partial(self._apply_with_code, new, upgrading)
+        yield from self._reload(planned, history, apply_change, release=new)
 
     def reload_adding(
         self,
@@ -175,6 +177,7 @@ class CodeReloader:
             if not (isinstance(change, Add) and address_of(change) in added):
                 return (yield from self._reloader.apply(change))
             yield from self._apply_with_code(new, upgrading=(), change=change)
+            self._releases.table.additions[address_of(change)] = new
             path = self._supervisors.display_path(tuple(address_of(change).split("/")))
             self._summary.warn(
                 f"{path} has a new module or class, so the project was imported again: it shares "
@@ -189,13 +192,16 @@ class CodeReloader:
         planned: Callable[[], Sequence[AnyChange]],
         history: TreeHistory,
         apply_change: Callable[[AnyChange], Steps[None]],
+        release: Release | None = None,
     ) -> Steps[None]:
         self._summary.report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)
         try:
             with aborting():
-                yield from self._reloader.reload(planned, apply_change=apply_change)
+                yield from self._reloader.reload(
+                    planned, apply_change=apply_change, release=release
+                )
         except UpdateAborted as error:
             if error.state == "failed":  # the reloader has undone the last change
                 yield from self._code.inputs.after_undo()

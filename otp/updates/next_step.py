@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import time
 
-from otp.core.paths import is_within
-from otp.core.states import LOOP_CRASHES
+from otp.core.protocol.paths import is_within
+from otp.core.status.states import LOOP_CRASHES
+from otp.core.text import shell_word
 from otp.core.tree import WireChild, walk
 from otp.spec.diff import is_job
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.releases.memory import deploy_command
 from otp.supervisor.running import Child, RunningSupervisor
+from otp.supervisor.states import held_up_by
 from otp.updates.deploy_plan import is_one_child, leaves
 from otp.updates.drain import serves
-from otp.updates.held_up import held_up_by, is_starting, lasting_children, stopped_blocker, way_past
-from otp.updates.migrations import holding_migrations, keeps_failing, migrations_of
+from otp.updates.held_up import is_starting, lasting_children, stopped_blocker, way_past
+from otp.updates.migrations import holding_migrations
 from otp.updates.outgoing import START_SECONDS_MAX
 from otp.updates.steps import Steps
 from otp.updates.update import Update
@@ -41,7 +43,6 @@ class NextStep:
         self._in_loop: set[str] = set()  # the paths of the children that crashed before the trial
         self.folder = ""
         """The release folder of a deploy."""
-        self.has_skipped = False
 
     def begin(self) -> None:
         """Records the children that fail with the outgoing release."""
@@ -53,6 +54,11 @@ class NextStep:
             if child.crashes >= LOOP_CRASHES
             if child.process is None or child.process.started_at > recently
         }
+
+    @property
+    def had_crash_loop(self) -> bool:
+        """Whether a child kept crashing with the outgoing release, to which an undo returns."""
+        return bool(self._in_loop)
 
     def await_starts(self) -> Steps[None]:
         """Gives waiting children a moment, so that the last line need not guess their fate."""
@@ -82,33 +88,19 @@ class NextStep:
         if root is None or root.is_stopping:
             return ""
         return (
-            ((self._past_wait() or self._past_link() or self._past_outage()) if has_failed else "")
-            or stopped_blocker(root, self._releases.link)
-            or self._past_migration(has_failed=has_failed)
+            ((self._past_link() or self._past_outage()) if has_failed else "")
+            or stopped_blocker(root, self._releases)
+            or self._past_migration()
             or self._past_release(has_failed=has_failed)
             or ("the tree is still starting; see `otp status`" if is_starting(root) else "")
             or _past_give_up(root)
         )
 
-    def _past_wait(self) -> str:
-        """Names the migration if the update has waited for it in vain, so no new code is at fault.
-
-        A restart of its group has run it again, with the outgoing code.
-        """
-        path = self._update.trial.held_up_path
-        for member in holding_migrations(self._supervisors):
-            if keeps_failing(member.child) and path in held_up_by(member.child):
-                return (
-                    f"{member.display_path} has run again and failed, so {path} had no trial; "
-                    f"repeat the {self._update.kind}, which then does not wait for it"
-                )
-        return ""
-
     def _link_suspect(self) -> str:
         """Returns the address of the program whose probe has kept the link from moving, if any."""
         table = self._releases.table
         if self._update.kind == "rollback":
-            moves_link = not table.is_mixed
+            moves_link = not table.has_new_code
         else:
             moves_link = self.folder not in ("", table.current.code.folder)
         if not (self._releases.link and moves_link):
@@ -135,7 +127,7 @@ class NextStep:
             f"as nginx's `root` names {self._releases.link}, the trial has tested the running "
             "release, since that link moves last; in that case, or if the cause is elsewhere, use "
             f"`{self._stop_command(stop)}`, repeat the {self._update.kind}, and use "
-            f"`otp start {self._supervisors.tree.id}/{stop}`"
+            f"`otp start {shell_word(f'{self._supervisors.tree.id}/{stop}')}`"
         )
 
     def _past_outage(self) -> str:
@@ -178,25 +170,21 @@ class NextStep:
         tree = self._supervisors.tree
         # Anywhere else, it would return at the next restart of a sibling or of its supervisor.
         stays = tree.strategy == "one_for_one" and "/" not in stop
-        return f"otp stop {tree.id}/{stop}{'' if stays else ' --keep'}"
+        return f"otp stop {shell_word(f'{tree.id}/{stop}')}{'' if stays else ' --keep'}"
 
-    def _past_migration(self, *, has_failed: bool) -> str:
+    def _past_migration(self) -> str:
         for member in holding_migrations(self._supervisors):
-            # Each crash in its group runs it again, so no skip or rollback would last.
-            is_in_group = member.supervisor.spec.strategy == "one_for_all"
-            is_stuck = self.has_skipped or (has_failed and is_in_group)
-            # Skipping the migration is no way out, so prefer the advice about the release.
-            if is_stuck and (text := self._past_release(has_failed=has_failed)):
-                return text
-
             child = member.child
             state = f"{member.display_path} holds up {', '.join(held_up_by(child))}"
             has_waited = self._update.is_waiting  # in vain, for the end of this run
             # The run may hang: it has outlasted the update's wait, or has no failure before it.
             if child.process and (has_waited or not child.has_failed_start):
-                return f"a run of {state}; if it hangs, use `otp stop {member.display_path}`"
+                return (
+                    f"a run of {state}; if it hangs, use "
+                    f"`otp stop {shell_word(member.display_path)}`"
+                )
 
-            command = way_past(child, self._releases.link)
+            command = way_past(child, self._releases)
             # Its supervisor is still retrying it. Otherwise, somebody has to start it.
             if child.process or child.is_restarting:
                 return f"{state}; if it keeps failing, use `{command}`"
@@ -210,9 +198,9 @@ class NextStep:
         if further is None and (self._releases.memory.earlier() or self._releases.table.history):
             way_back = "otp rollback"
 
-        # After a failed attempt to go back, or a skip, a child from a crash loop counts as failing
-        # even if it is up at this moment.
-        in_loop = self._in_loop if further is not None or self.has_skipped else ()
+        # After a failed attempt to go back, a child from a crash loop counts as failing even if it
+        # is up at this moment.
+        in_loop = self._in_loop if further is not None else ()
         for child, above in lasting_children(self._supervisors.root):
             path = above.path_of(child.id)
             # It is normal for these to have no process: removed, stopped, or between two runs.
@@ -223,26 +211,12 @@ class NextStep:
                 continue
 
             state = f"{path} keeps failing"
-            if migration := self._migration_to_blame(child, above):
-                state = f"the failed {migration} holds up {path}"
             # Going back only helps a child that gets its code from the release.
             if way_back and any(map(self._releases.includes, leaves(child.spec))):
                 return f"{state}; if it stays so, use `{way_back}`"
             if command := self._without(path):
                 return f"{state}; to go on without it, use `{command}`"
-            return f"{state}; see `otp logs {migration or path}`"
-        return ""
-
-    def _migration_to_blame(self, child: Child, above: RunningSupervisor) -> str:
-        # In such a group, each retry also stops the children before the migration.
-        was_stopped = above.spec.strategy == "one_for_all" and child.last_exit == "shutdown"
-        for member in migrations_of(self._supervisors):
-            if not member.child.has_failed_start:
-                continue
-            waits = above.path_of(child.id) in held_up_by(member.child)
-            # The child waits for the failing migration, or was stopped for a retry in their group.
-            if waits or (was_stopped and member.supervisor is above):
-                return member.display_path
+            return f"{state}; see `otp logs {shell_word(path)}`"
         return ""
 
     def _further_back(self) -> list[str] | None:
@@ -260,7 +234,7 @@ def _past_give_up(root: RunningSupervisor) -> str:
         path = above.path_of(child.id)
         # Since it gave up, nobody has removed it, stopped it on purpose, or started it again.
         if path in paths and child.spec and child.is_enabled and not child.is_active:
-            return f"{path} has given up, and stays down until `otp start {path}`"
+            return f"{path} has given up, and stays down until `otp start {shell_word(path)}`"
     return ""
 
 

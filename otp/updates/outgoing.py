@@ -10,18 +10,15 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
 from otp.core.loop.containment import Contained
-from otp.core.paths import is_in_any
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_awaited, is_job
 from otp.supervisor.events import Excuse
 from otp.supervisor.releases.manager import ReleaseManager
-from otp.supervisor.running import Child, RunningSupervisor
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.states import planned_state
-from otp.supervisor.strategy import STRATEGIES
 from otp.updates.deploy_plan import leaves
 from otp.updates.members import inner_supervisors, members
-from otp.updates.migrations import migrations_of
 from otp.updates.replace import TURN_SECONDS_MAX
 from otp.updates.rollout import Rollout
 from otp.updates.steps import Steps
@@ -47,8 +44,6 @@ class OutgoingCode:
         self._troubled: set[str] = set()  # the addresses of supervisors with an excused child
         self._awaited: set[str] = set()  # the pids of supervisors that have had their time to start
         self._last_exits: dict[str, ChildProcess] = {}  # by the address of the supervisor
-        self.repaired_migrations: set[str] = set()
-        """The addresses of the migrations that were failing until this deploy ran them."""
 
     # ------------------------------------------------------------ exits
 
@@ -87,11 +82,10 @@ class OutgoingCode:
         if is_outside_trial and not self._has_migration(above):
             return "with_siblings"
 
-        # A single crash follows the strategy, unless that could cut a migration short, or would
-        # leave the group waiting for a broken one.
+        # A single crash follows the strategy, unless that could cut a migration short.
         child = self._supervisors.child(ended.address)
         is_repeated = above in self._troubled or child.crashes > 0
-        if is_repeated or is_migrating or self._repeats_broken_migration(child):
+        if is_repeated or is_migrating:
             return "alone"
         # This was the single crash, so the next one below this supervisor restarts alone. A failed
         # job is no sign of a crash loop.
@@ -102,18 +96,6 @@ class OutgoingCode:
     def _has_migration(self, address: str) -> bool:
         supervisor = self._supervisors.at(address)
         return supervisor is not None and any(map(is_awaited, leaves(supervisor.spec)))
-
-    def _repeats_broken_migration(self, child: Child) -> bool:
-        """Whether a restart of its group would run the old code of a repaired migration.
-
-        A migration keeps its old code until the commit, even after the new one has passed.
-        """
-        group = child.parent
-        if group is None or not self.repaired_migrations or self._update.trial.is_committed:
-            return False
-        plan = STRATEGIES[group.spec.strategy]([spec.id for spec in group.specs], child.id)
-        siblings = [group.address_of(id) for id in plan.stop]
-        return any(is_in_any(address, siblings) for address in self.repaired_migrations)
 
     def _is_new(self, process: ChildProcess) -> bool:
         rollout = self._rollout
@@ -200,9 +182,3 @@ class OutgoingCode:
                 return planned_state(child) is not None
             address = address.rpartition("/")[0]
         return False
-
-    def retry_migrations(self) -> None:
-        """Ends the pauses of failing migrations after the commit, since others wait for them."""
-        for member in list(migrations_of(self._supervisors)):
-            if self._releases.includes(member.spec):
-                self._supervisors.end_pause(member.child)

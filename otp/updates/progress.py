@@ -20,6 +20,7 @@ from otp.core.requests import (
     UpdateInfo,
     WhyLeft,
 )
+from otp.core.text import shell_word
 from otp.spec.diff import Path
 from otp.updates.steps import UpdateAborted
 
@@ -65,7 +66,9 @@ class Progress:
         child = self._display_path(path)
         is_last = self.info.done + 1 >= self.info.changes
         rest = "" if is_last else "the others were not restarted"
-        return UpdateAborted(f"{child} {problem}", outcome=rest, advice=f"see `otp logs {child}`")
+        return UpdateAborted(
+            f"{child} {problem}", outcome=rest, advice=f"see `otp logs {shell_word(child)}`"
+        )
 
 
 class DeploySummary:

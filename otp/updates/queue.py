@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -14,11 +15,20 @@ from otp.core import requests
 from otp.core.loop.containment import Contained, contained, critical
 from otp.core.protocol.frames import Failure
 from otp.core.protocol.release import NOT_COMPARED
-from otp.core.requests import Condition, DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
+from otp.core.requests import Condition, DeployInfo, ReleaseInfo, UpdateInfo, WatchUpdate
 from otp.core.tree import WireChild, WireSupervisor
-from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan
+from otp.spec.diff import (
+    AnyChange,
+    Path,
+    changed_children,
+    digest,
+    overlap,
+    parse_count,
+    plan,
+    spec_at,
+)
 from otp.spec.groups import as_declared, followers, has_group
-from otp.spec.replicas import expanded
+from otp.spec.replicas import expanded, is_replica_group
 from otp.spec.rules import tree_problem
 from otp.supervisor.calls import Respond, failing
 from otp.supervisor.replacement import Switchover
@@ -29,6 +39,7 @@ from otp.updates.groups import GroupKeeper, group_conditions
 from otp.updates.reload import Reloader
 from otp.updates.replace import ProcessReplacer
 from otp.updates.restart import Restarter
+from otp.updates.steps import Steps
 from otp.updates.update import Kind, Update
 
 if TYPE_CHECKING:  # only a node with releases has these modules, so `_releases` precedes imports
@@ -102,25 +113,6 @@ class UpdateQueue:
         self._begin_next()
         return info
 
-    def reload(self, request: requests.Reload, respond: Respond) -> None:
-        """Answers the request of an older command, when the reload has ended."""
-
-        def progressed(info: UpdateInfo) -> None:
-            if info.has_ended:
-                respond(Reloaded(info.changes, info.done, info.problem))
-            else:
-                self.watch(WatchUpdate(info.id, info.version), progressed)
-
-        if request.seen != digest(self._supervisors.tree):  # it does not know all fields
-            respond(
-                Reloaded(
-                    changes=0, done=0, problem="this command is older than the node; upgrade it"
-                )
-            )
-            return
-        id = f"reload-{self._reactor.now()}"
-        progressed(self.begin(requests.Update(id, tree=request.tree, seen=request.seen)))
-
     def watch(self, request: WatchUpdate, respond: Respond) -> None:
         """Responds when there is something new about an update."""
         if (update := self._find(request.id)) is None:
@@ -167,8 +159,7 @@ class UpdateQueue:
             # compare with the disk.
             if manager is not None and manager.table.current.modules:
                 not_compared = f"{NOT_COMPARED}: {error}"
-            info = ReleaseInfo(problem=str(error), not_compared=not_compared, can_migrate=True)
-            respond(replace(info, can_skip_migrations=True))
+            respond(ReleaseInfo(problem=str(error), not_compared=not_compared))
             return
         from otp.updates.release_info import describe_releases
 
@@ -202,10 +193,22 @@ class UpdateQueue:
         plain = request.update if isinstance(request, requests.UpdateCode) else request
         code = request if isinstance(request, requests.UpdateCode) else None
         if plain.tree:
-            return self._reload(plain, code)
+            update = self._reload(plain, code)
+            update.steps = self._ending_scaling(update.steps)
+            return update
         if plain.scale:
             return self._scale(plain)
-        return self._restart(plain, code)
+        update = self._restart(plain, code)
+        update.steps = self._as_requested(plain, update.steps)
+        return update
+
+    def _as_requested(self, request: requests.Update, steps: Steps[None]) -> Steps[None]:
+        """A restart that names a migration runs it, even after a rollback."""
+        # A larger group stands for the root, whose children the user has not named.
+        named = [group[0] for group in request.restart if len(group) == 1]
+        named = [address for address in named if address not in request.matched]
+        with self._supervisors.launcher.requested(named):
+            yield from steps
 
     def _update(
         self,
@@ -255,8 +258,22 @@ class UpdateQueue:
         parse_count(count)
         path = tuple(address.split("/"))
         update = self._update("scale", request, [path])
-        update.steps = Reloader(update, ProcessReplacer(update)).scale(path, count)
+        steps = Reloader(update, ProcessReplacer(update)).scale(path, count)
+        update.steps = self._recording_size(address, steps)
         return update
+
+    def _recording_size(self, address: str, steps: Steps[None]) -> Steps[None]:
+        """Before a group is first scaled, it has the size that the tree file states."""
+        with suppress(KeyError):  # the steps report that there is no such child
+            group = spec_at(expanded(self._supervisors.tree), tuple(address.split("/")))
+            if is_replica_group(group):
+                self._supervisors.file_sizes.setdefault(address, len(group.children))
+        yield from steps
+
+    def _ending_scaling(self, steps: Steps[None]) -> Steps[None]:
+        """A complete reload gives each group the size that the tree file states."""
+        yield from steps
+        self._supervisors.file_sizes.clear()
 
     def _reload(self, request: requests.Update, code: requests.UpdateCode | None) -> Update:
         """Raises ValueError if the tree cannot be reloaded now."""
@@ -328,7 +345,7 @@ class UpdateQueue:
         if isinstance(request, requests.Rollback):
             # Only a remembered folder is left to go back to, and no earlier update can change that.
             # `previous` raises if there is none.
-            if not (releases.table.history or releases.table.is_mixed or self._current):
+            if not (releases.table.history or releases.table.has_new_code or self._current):
                 releases.memory.previous()  # a refusal must not count as a failed update
             update.steps = change.run(deployer.rollback(self._trees))
             return update

@@ -39,13 +39,10 @@ def describe_releases(
         current=current.name,
         running=min(names) if len(names) == 1 else current.name if has_code else "",
         history=tuple(release.name for release in table.history),
-        can_migrate=True,
-        can_skip_migrations=True,
         link=releases.link,
         folder=folder,
         link_target=folder,
         is_deploying=is_deploying,
-        knows_inputs=True,
     )
     if is_deploying:  # differences are expected until it ends
         respond(info)

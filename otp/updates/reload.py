@@ -3,10 +3,13 @@
 The changes are made one by one. After each, the declared tree matches the running one. If one
 fails, the reload ends there: earlier changes stay, and the child runs with its old spec. `otp diff`
 then shows the rest, and the next reload continues with it.
+
+Only the trials of many independent programs overlap: see `overlap.py`.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -15,6 +18,7 @@ from msgspec.structs import replace
 
 from otp.core.protocol.frames import Failure
 from otp.core.tree import is_forgotten
+from otp.releases.table import Release
 from otp.spec.diff import (
     Add,
     AnyChange,
@@ -33,7 +37,12 @@ from otp.spec.diff import (
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
 from otp.supervisor.running import RunningSupervisor
+from otp.updates.checks import require_checks, restarted_by
+from otp.updates.drain import serves
 from otp.updates.groups import GroupKeeper
+from otp.updates.independence import SHARE, Program, program_of
+from otp.updates.overlap import OverlappingTrials
+from otp.updates.policy import options_of
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
 from otp.updates.singletons import claiming
@@ -74,9 +83,12 @@ class Reloader:
         planned: Callable[[], Sequence[AnyChange]],
         *,
         apply_change: Callable[[AnyChange], Steps[None]] | None = None,
+        release: Release | None = None,
     ) -> Steps[None]:
-        """Plans the changes, now that earlier updates have ended, and applies each one."""
-        apply_change = apply_change or self.apply
+        """Plans the changes, now that earlier updates have ended, and applies each one.
+
+        `release` is the code that `apply_change` gives to the changed children.
+        """
         declared = expanded(self._supervisors.tree)
         changes = planned()
         # The plan starts from the folders that processes run in. If the reload fails, the
@@ -86,10 +98,49 @@ class Reloader:
         )
         self._progress.set(changes=len(changes))
         yield from self._replacer.guard.check(replaced_by(changes), self._update.check_interrupted)
-        for change in changes:
+        restarting = restarted_by(self._supervisors.tree, changes)
+        yield from require_checks(self._update, restarting, changes=changes, release=release)
+
+        # New code is on trial for one change at a time.
+        width = 1
+        if apply_change is None:
+            width = sum(self._program_of(change) is not None for change in changes) // SHARE
+        has_tried_one = False
+        pending = deque(changes)
+        while pending:
             self._update.check_cancelled()
-            yield from apply_change(change)
+            if has_tried_one and (programs := self._take_programs(pending)):
+                trials = OverlappingTrials(self._update, self._replacer, self.declare, width)
+                yield from self._update.between_children()
+                yield from trials.run(programs)
+                continue
+
+            change = pending.popleft()
+            # One program goes first and alone, since a mistake in the tree often breaks them all.
+            if width > 1 and self._program_of(change) is not None:
+                has_tried_one = True
+            yield from (apply_change or self.apply)(change)
             self._progress.set(done=self._progress.info.done + 1)
+
+    def _take_programs(self, pending: deque[AnyChange]) -> list[Program]:
+        """Removes the next changes, as long as their trials may overlap."""
+        programs = []
+        while pending and (program := self._program_of(pending[0])) is not None:
+            programs.append(program)
+            pending.popleft()
+        return programs
+
+    def _program_of(self, change: AnyChange) -> Program | None:
+        program = program_of(self._supervisors.tree, change)
+        if program is None:
+            return None
+        child = self._supervisors.child(program.path)
+        if child.process is None or not serves(child.process):
+            return None
+        # A `pause` asks for one program after the other.
+        if self._update.pause_after(options_of(program.change.spec, child.parent).pause or 0.0):
+            return None
+        return program
 
     def apply(self, change: AnyChange) -> Steps[None]:
         """Makes one change, to both the processes and the declared tree."""

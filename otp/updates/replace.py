@@ -32,15 +32,16 @@ from otp.core.requests import (
     ChildInfo,
     StopChild,
 )
+from otp.core.text import shell_word
 from otp.core.tree import WireChild
-from otp.spec.diff import Path
+from otp.spec.diff import Path, is_awaited
 from otp.spec.replicas import is_replica_group
 from otp.supervisor import events as e
 from otp.supervisor.replacement import NO_HOOKS, OTHER_USER, Replacement, may_read_state
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, what_changed
-from otp.supervisor.states import planned_state
+from otp.supervisor.states import held_up_by, keeps_failing, planned_state
 from otp.updates.drain import Drainer, has_dynamic_children, has_messages, process_path, serves
 from otp.updates.policy import (
     BRIEF_SECONDS,
@@ -139,11 +140,13 @@ class ProcessReplacer:
         run: WireChild | None = None,
         stopped: bool = False,
         old: ChildProcess | None = None,
+        on_failure: Callable[[], None] = lambda: None,
     ) -> Steps[None]:
         """Gives a child a new process, perhaps with a new `spec`. Rolls back if that fails.
 
         The steps `then` follow the trial period. `run` is the spec for this one start. `stopped`
         means that this update has stopped the child already, and `old` was its process.
+        `on_failure` is called as soon as the new process has failed, before the rollback.
         """
         id = path[-1]
         current = self._update.spec_at(path)
@@ -194,8 +197,9 @@ class ProcessReplacer:
             answer = yield from self.check_replicas(path, answer)
             if isinstance(answer, Failure):  # the machine has taken the new spec already
                 problem = f"{phrases.DID_NOT_START}: {start_error(answer)}"
-                yield from self._roll_back(path, old, problem, spec=current)
+                yield from self.roll_back(path, old, problem, spec=current)
         if isinstance(answer, Failure):
+            on_failure()
             yield from self._abort_restart(path, request, old, answer)
         # The new spec has passed its trial, so the record of the old one no longer applies.
         if spec is not None and answer.process:
@@ -235,9 +239,9 @@ class ProcessReplacer:
             raise self._progress.failure_of(path, problem)
         if tried.if_failed == "stay":
             raise UpdateAborted(cause, outcome="it stays stopped, with its old spec")
-        yield from self._roll_back(path, old, problem)
+        yield from self.roll_back(path, old, problem)
 
-    def _roll_back(
+    def roll_back(
         self, path: Path, old: ChildProcess | None, problem: str, spec: e.ChildTree | None = None
     ) -> Steps[None]:
         """Restores the previous version, with a trial period of its own, and aborts the update."""
@@ -619,8 +623,11 @@ class ProcessReplacer:
             self._update.check_cancelled()
             if self._update.is_undo_due:  # report the crash, and not the wait that it has caused
                 self._update.check_trial()
-        if error_word(answer) == "waiting" and not self._update.trial.is_undoing:
-            self._update.trial.held_up_path = child
+        if error_word(answer) == "waiting" and (step := self._failed_step_before(path)):
+            raise UpdateAborted(
+                f"{child} waits for {step}, which has failed",
+                advice=f"see `otp logs {shell_word(step)}`",
+            )
         aborted = UpdateAborted
         # A deploy treats this case apart, since the supervisor may come back.
         if supervisor is None or supervisor.is_stopping:
@@ -658,6 +665,8 @@ class ProcessReplacer:
                 is_late = self._update.reactor.now() > deadline
                 if is_late or self._update.cancelled_by or self._undoes_behind_failure(path):
                     return answer
+                if self._failed_step_before(path):
+                    return answer
             else:
                 return answer
 
@@ -680,6 +689,16 @@ class ProcessReplacer:
         shown = self._progress.info
         waits = shown.phase == "on trial"
         return partial(self._update.work_on, path, shown.phase, shown.seconds, waits=waits)
+
+    def _failed_step_before(self, path: Path) -> str:
+        """Returns the failed `ready: exit` child for which this child waits, or ""."""
+        waiting = self._supervisors.display_path(path)
+        for above in self._supervisors.all():
+            for step in (above.child(spec.id) for spec in above.specs if is_awaited(spec)):
+                is_cause = keeps_failing(step) and waiting in held_up_by(step)
+                if is_cause and not self._supervisors.launcher.would_skip(step):
+                    return above.path_of(step.id)
+        return ""
 
     def _undoes_behind_failure(self, path: Path) -> bool:
         """Whether an undo waits for a child whose sibling has failed to start.

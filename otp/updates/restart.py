@@ -6,9 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import cast
 
 from otp.core.messages import Reason
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.tree import WireChild
 from otp.releases.moved_links import links_of
+from otp.releases.table import Release
 from otp.spec.diff import Path
 from otp.spec.replicas import is_replica_group
 from otp.spec.tree import READY_SECONDS_MAX
@@ -17,6 +18,7 @@ from otp.supervisor.probes import HealthMonitor, PollingProbe
 from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, real_folder, what_changed
+from otp.updates.checks import require_checks
 from otp.updates.drain import serves
 from otp.updates.groups import GroupKeeper
 from otp.updates.policy import options_of
@@ -39,8 +41,22 @@ class Restarter:
 
     def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         """Restarts each group in turn. The children of a group all stop before the first starts."""
+        if not self._update.loads_code:  # with new code, the checks have come first
+            yield from self.require_checks(rolling=rolling)
         with self._update.on_exit(self._note_kill):
             yield from self._restart_groups(groups, rolling=rolling)
+
+    def require_checks(self, *, rolling: bool, release: Release | None = None) -> Steps[None]:
+        """Runs the `check` of each child that the restart touches."""
+        restarting = []
+        signalled = []
+        for path in self._update.paths:
+            for one in self._one_by_one(path, rolling=rolling):
+                if rolling and release is None and self._gets_signal(one):
+                    signalled.append("/".join(one))
+                else:
+                    restarting.append("/".join(one))
+        return require_checks(self._update, restarting, signalled=signalled, release=release)
 
     def _note_kill(
         self, above: RunningSupervisor, key: int, process: ChildProcess, reason: Reason
@@ -139,6 +155,15 @@ class Restarter:
     def _has_reload_signal(self, path: Path) -> bool:
         spec = self._supervisors.child(path).spec
         return isinstance(spec, WireChild) and bool(spec.reload_signal)
+
+    def _gets_signal(self, path: Path) -> bool:
+        """Whether a rolling restart would send the `reload_signal` now, and not replace it."""
+        spec = self._supervisors.child(path).spec
+        process = self._supervisors.process_at(path)
+        if not (isinstance(spec, WireChild) and spec.reload_signal and process and serves(process)):
+            return False
+        new = self._supervisors.launcher.next_spec(spec, process.address)
+        return not what_changed(process, new, after_signal=True)
 
     def _was_scaled_away(self, path: Path) -> bool:
         child = self._supervisors.child(path)

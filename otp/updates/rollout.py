@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from otp.core.paths import is_in_any
+from otp.core.protocol.paths import is_in_any
 from otp.core.tree import WireChild
 from otp.releases.table import Release, ReleaseTable
 from otp.updates.deploy_plan import SpecSwitch, nearest

@@ -11,7 +11,8 @@ from typing import Any
 
 import msgspec
 
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
+from otp.core.text import shell_word
 from otp.core.tree import FRONT, RECORDS, DurableConfig, WireSupervisor
 from otp.spec.diff import AnyChange, Path, Replace
 from otp.supervisor.events import ChildTree
@@ -215,7 +216,8 @@ class ShardGuard:
             if self._reactor.now() - begun >= limit:
                 raise UpdateAborted(
                     f"{child.display_path}/{number} does not serve {limit:g} s "
-                    f"after its replacement: {problem}; see `otp logs {child.display_path}`"
+                    f"after its replacement: {problem}; see "
+                    f"`otp logs {shell_word(child.display_path)}`"
                 )
             yield from self._pause(child, begun, interrupt)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from otp.core.paths import join
+from otp.core.protocol.paths import join
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.states import planned_state
 from otp.supervisor.supervisor import SupervisorRunner

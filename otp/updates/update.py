@@ -39,8 +39,6 @@ class Trial(msgspec.Struct):
     crash: str = ""
     """The first failure of the new code."""
     crashed_path: str = ""
-    held_up_path: str = ""
-    """The child that has ended the update, because an earlier sibling never got ready."""
     has_passed: bool = False
     """The trial of a deploy or rollback is over, so a crash is an ordinary one."""
     is_committed: bool = False
@@ -336,9 +334,13 @@ class Update:
                 self.check_interrupted()
             yield from self.sleep(POLL_SECONDS)
 
+    def pause_after(self, own: float) -> float:
+        """Returns the pause after a child with this `pause`, which the request may override."""
+        return own if self._pause is None else self._pause
+
     def between_children(self) -> Steps[None]:
         """Pauses before the next child. This is where a cancelled update normally ends."""
-        seconds = self.next_pause if self._pause is None else self._pause
+        seconds = self.pause_after(self.next_pause)
         self.next_pause = 0.0
         if seconds and self._has_updated_child:  # there is no pause before the first child
             self.is_waiting = False

@@ -17,5 +17,7 @@ MODULES.
 handover  the stored format that crosses versions, and the `execve` that passes it on
 refusals  finds what a running tree could not carry over
 upgrader  the steps of both versions; start reading here
+exits     notes when programs exit while they have no supervisor
+output    keeps programs from blocking on their output while the tree has no logger
 rows      shows the programs that are set aside in `otp ps`
 """

@@ -100,6 +100,14 @@ class Handover(msgspec.Struct, frozen=True, kw_only=True):
     """Why the upgrade has failed, if this handover is the way back."""
     child: str = ""
     """The path of the child that has caused the problem, if any."""
+    recycling: list[str] = []
+    """The addresses with RETRY whose last exit was a planned one."""
+    enlarged: list[int] = []
+    """The descriptors of the pipes that are larger than usual until the upgrade ends."""
+    exited_at: dict[str, float] = {}
+    """By address: when a program has exited, on the monotonic clock."""
+    killed_for: dict[str, str] = {}
+    """By address: the probe or limit for which the node has ended a program, in words."""
 
     def descriptors(self) -> list[int]:
         """Returns the descriptors that must survive `execve`."""

@@ -7,11 +7,14 @@ it would have started. It runs no migration. Whatever makes that untrue is refus
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from otp.core.protocol.release import Code, CodeError
 from otp.core.requests import UpgradeRefusal
+from otp.core.text import shell_word
 from otp.core.tree import WireChild, walk
 from otp.releases import store
 from otp.releases.scan import Scan
@@ -24,23 +27,32 @@ from otp.supervisor.started_with import what_changed
 from otp.supervisor.supervisor import SupervisorRunner
 
 
-def undeployed_code(supervisors: SupervisorRunner) -> UpgradeRefusal | None:
-    """Refuses if the disk has other code than the tree runs."""
+def undeployed_code(supervisors: SupervisorRunner) -> Callable[[], UpgradeRefusal | None]:
+    """Returns a check that refuses if the disk has other code than the tree runs.
+
+    The check reads the disk, which may have stalled. So it is for a thread, and shares no state.
+    """
     releases = supervisors.releases
     assert releases is not None, "every node of `otp run` has releases"
-    current = releases.table.current
-    code = current.code
-
-    if releases.link and os.path.realpath(releases.link) != code.folder:
-        cause = f"{releases.link} no longer leads to {code.folder}"
-        return UpgradeRefusal(cause, "restore the link", needs_deploy=True)
-    if releases.table.is_mixed:
-        return UpgradeRefusal("the children run different releases", "", needs_deploy=True)
-
     specs = [spec for _, spec, _ in walk(supervisors.tree) if isinstance(spec, WireChild)]
-    uses_sources = any(spec.kind != "program" or is_awaited(spec) for spec in specs)
+    return partial(
+        _compare,
+        releases.table.current.code,
+        releases.link,
+        is_mixed=releases.table.is_mixed,
+        uses_sources=any(spec.kind != "program" or is_awaited(spec) for spec in specs),
+    )
+
+
+def _compare(code: Code, link: str, *, is_mixed: bool, uses_sources: bool) -> UpgradeRefusal | None:
+    if link and os.path.realpath(link) != code.folder:
+        cause = f"{link} no longer leads to {code.folder}"
+        return UpgradeRefusal(cause, "restore the link", needs_deploy=True)
+    if is_mixed:
+        return UpgradeRefusal("the children run different releases", "", needs_deploy=True)
     if not (code.file and uses_sources):
         return None
+
     try:
         changed = _changed_source(code)
     except OSError as error:
@@ -91,17 +103,41 @@ def _refusal_for(
         return None  # keys and tasks end, as in any restart
     if entry.state != "undefined" and address not in declared:
         cause = f"{path} is not in the tree's file, so it would be lost"
-        return UpgradeRefusal(cause, f"use `otp stop {address}` first")
+        return UpgradeRefusal(cause, f"use `otp stop {shell_word(address)}` first")
+    if is_recycling(entry, process):
+        return None
     if process is not None and (refusal := _refusal_for_process(supervisors, process)):
         return refusal
 
-    # After the upgrade, a request starts the child. Only `give_up` repeats such a start.
-    retries = spec.give_up and spec.strategy == "one_for_one" and supervisor.has_started
-    may_retry = retries and entry.type != "supervisor"
-    if entry.waits or (entry.state == "restarting" and not may_retry):
-        remedy = f"repair it, or use `otp stop {address}` first"
+    if not (entry.waits or entry.state == "restarting"):
+        return None
+
+    # After the upgrade, the child starts alone. So no sibling may wait for it.
+    is_alone = not any(supervisor.child(one.id).waits_for_sibling for one in supervisor.specs)
+    retries = keeps_trying(supervisor) and supervisor.has_started
+    may_retry = retries and is_alone and entry.type != "supervisor"
+    if entry.waits or not may_retry:
+        remedy = f"repair it, or use `otp stop {shell_word(address)}` first"
         return UpgradeRefusal(f"{path} is waiting for its start", remedy, may_pass=True)
     return None
+
+
+def is_recycling(entry: ChildEntry, process: ChildProcess | None) -> bool:
+    """Whether a child is not yet ready for its next run, so that this start can be repeated.
+
+    Of many such replicas, one may be starting at any moment. A start without a probe is too short
+    for that, and its process may have begun to work.
+    """
+    if entry.recycled_at is None or process is None:
+        return False
+    return process.starting and process.starts_in_background
+
+
+def keeps_trying(supervisor: RunningSupervisor | None) -> bool:
+    """Whether this supervisor, or one above it, restarts failing children for ever."""
+    while supervisor is not None and not (supervisor.spec.give_up or supervisor.spec.retries):
+        supervisor = supervisor.parent
+    return supervisor is not None
 
 
 def _refusal_for_process(
@@ -109,7 +145,7 @@ def _refusal_for_process(
 ) -> UpgradeRefusal | None:
     path = process.path
     if process.state is not ProcessState.STARTED:
-        remedy = f"wait for it, or use `otp stop {process.address}` first"
+        remedy = f"wait for it, or use `otp stop {shell_word(process.address)}` first"
         return UpgradeRefusal(f"{path} is starting or stopping", remedy, may_pass=True)
 
     is_program = process.spec.kind == "program"
@@ -121,6 +157,6 @@ def _refusal_for_process(
 
     fresh = supervisors.launcher.next_spec(process.declared, process.address)
     if change := what_changed(process, fresh):
-        remedy = f"use `otp restart {process.address}` first"
+        remedy = f"use `otp restart {shell_word(process.address)}` first"
         return UpgradeRefusal(f"{path} is out of date ({change})", remedy)
     return None

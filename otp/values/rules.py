@@ -1,7 +1,7 @@
 """Finds the rules of pydantic dataclasses that a value breaks.
 
-Reading such a dataclass keeps its values even if they are invalid, since 0.3.0 saved them without
-validation. So the rules are checked separately, before a change is saved.
+Reading such a dataclass keeps its values even if they are invalid, since the durable states that
+0.3.0 saved were not validated. So the rules are checked separately, before a change is saved.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core.class_caches import recent
+from otp.core.hints.class_caches import recent
 from otp.core.msgpack_check import SCALARS, encoded
 from otp.values import models
 from otp.values.decode import built_by_pydantic

@@ -20,7 +20,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from otp.core.class_caches import recent
+from otp.core.hints.class_caches import recent
 from otp.core.hints.reading import without_alias
 from otp.values import aliases, arrays, models
 

@@ -25,9 +25,9 @@ from otp.client.control.view import (
     state_text,
     uptime,
 )
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_name, state_of
+from otp.core.status.states import state_name, state_of
 from otp.core.text import short_size
 from otp.core.tree import is_forgotten
 from otp.telemetry.log_format import strip_control_sequences
@@ -257,6 +257,8 @@ def buttons(rows: Sequence[ProcessInfo], info: ProcessInfo) -> tuple[str, ...]:
         return ()
     if state_name(info) == "standby":
         return ("stop",)
+    if state_name(info) == "scheduled":
+        return ("start", "stop")
     if info.state == "undefined":
         return ("start",)
     comes_back = not info.dynamic and not is_forgotten(info.restart, info.autostart)

@@ -25,7 +25,7 @@ from litestar.response import Redirect
 from otp.client.control.lifecycle import Lifecycle
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.usage import Sampler, last_error, last_lines, sample, snapshot
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.tasks import error_line, print_error
 from otp.core.errors import OtpError
 from otp.core.system.descriptors import is_readable

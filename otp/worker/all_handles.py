@@ -1,7 +1,7 @@
 """Handles of many actors: `node.ref_all(Model, "models@*").reload()` calls each of them once.
 
-The members are looked up for each call. Only the own node gets a request that 0.8.0 lacks. Each
-node is asked and called on its own, so a silent one does not use up the time of the others.
+The members are looked up for each call. Each node is asked and called on its own, so a silent one
+does not use up the time of the others.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ import re
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
+from inspect import markcoroutinefunction
 from typing import Any, NamedTuple
 
 from otp.core import codec
-from otp.core.errors import NoProcess, NotRestarted, OtpError, Overloaded, SomeFailed, Undecodable
+from otp.core.errors import Disconnected, NoProcess, NotRestarted, OtpError, Overloaded, SomeFailed
 from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import NODE
 from otp.core.requests import PlacesOf, WhichChildren, WillRun, whereis
@@ -60,42 +61,63 @@ class Round:
         self._deadline = time.monotonic() + timeout
         self._results: dict[str, Any] = {}
         self._errors: dict[str, Exception] = {}
+        self._has_sent = False
         self._owner: HandleOwner
         self._spawn: Callable[[Step], object]
 
     def block(self, owner: HandleOwner, lend: Lend, *, return_exceptions: bool) -> dict[str, Any]:
         """Runs the round for a caller that blocks."""
-        places = run(self._places(owner))
-        with lend() as wire:
-            overlap = Overlap(wire)
-            # Casts take the same connection as calls, so that they stay in order.
-            self._owner = owner._replace(call=overlap.call, cast=wire.cast, pause=overlap.pause)
-            self._spawn = overlap.spawn
-            for place in places:
-                overlap.spawn(self._visit(place))
-            overlap.run()
-        return self._outcome(return_exceptions)
+        while True:
+            places = run(self._places(owner))
+            with lend() as wire:
+                overlap = Overlap(wire)
+                # Casts take the same connection as calls, so that they stay in order.
+                self._owner = owner._replace(call=overlap.call, cast=wire.cast, pause=overlap.pause)
+                self._spawn = overlap.spawn
+                for place in places:
+                    overlap.spawn(self._visit(place))
+                overlap.run()
+            if not self._begins_again():
+                return self._outcome(return_exceptions)
+            time.sleep(RESTART_POLL_SECONDS)
 
     async def wait(self, owner: HandleOwner, *, return_exceptions: bool) -> dict[str, Any]:
         """Runs the round in an event loop."""
         import asyncio  # most callers that block never need it
 
-        places = await self._places(owner)
-        async with asyncio.TaskGroup() as tasks:
-            self._owner = owner
-            self._spawn = tasks.create_task
-            for place in places:
-                tasks.create_task(self._visit(place))
-        return self._outcome(return_exceptions)
+        while True:
+            places = await self._places(owner)
+            async with asyncio.TaskGroup() as tasks:
+                self._owner = owner
+                self._spawn = tasks.create_task
+                for place in places:
+                    tasks.create_task(self._visit(place))
+            if not self._begins_again():
+                return self._outcome(return_exceptions)
+            await asyncio.sleep(RESTART_POLL_SECONDS)
+
+    def _begins_again(self) -> bool:
+        """Forgets a lost connection, as after an upgrade, if no member can have got the call."""
+        is_lost = any(isinstance(error, Disconnected) for error in self._errors.values())
+        if self._has_sent or not is_lost or not self._has_time():
+            return False
+        self._errors.clear()
+        return True
+
+    def _has_time(self) -> bool:
+        return time.monotonic() + RESTART_POLL_SECONDS < self._deadline
 
     async def _places(self, owner: HandleOwner) -> list[str]:
         """Returns the child's address on each node."""
-        try:
-            request = PlacesOf(self._to)
-            places: list[str] = await result_of(owner.call(NODE, request, timeout=self._timeout))
-        except Undecodable:
-            text = "this node runs otp 0.8.0 or earlier, which cannot call all workers; upgrade it"
-            raise OtpError(f"{self._what} to {self._to}: {text}") from None
+        places: list[str] | None = None
+        while places is None:
+            try:
+                call = owner.call(NODE, PlacesOf(self._to), timeout=self._seconds_left())
+                places = await result_of(call)
+            except Disconnected:
+                if not self._has_time():
+                    raise
+                await result_of(owner.pause(RESTART_POLL_SECONDS))
         if len(places) > 1:
             self._check()
         return places
@@ -119,23 +141,25 @@ class Round:
             pid = pid or await self._find(to)
             if _SUPERVISOR_PID.match(pid):
                 path, at, node = to.partition("@")
-                for child in await self._ask(pid, WhichChildren(), about=to):
+                # A successor has read its settings already, and would miss a call to the old one.
+                for child in await self._ask(pid, WhichChildren(is_settled=True), about=to):
                     self._spawn(self._visit(f"{path}/{child.id}{at}{node}", child.process))
             elif pid == self._own_pid:
                 text = "the caller would wait for itself; call its own method directly, or cast"
                 raise OtpError(f"{self._what} to {to}: {text}")
             else:
+                self._has_sent = True
                 self._results[to] = await self._send(self._owner, to, self._seconds_left())
         except Exception as error:  # also that of the actor's method
             self._errors[to] = error
 
     async def _find(self, to: str) -> str:
-        """Waits for a restart. A call would wait too, but then reach only one worker of a pool."""
-        node, request = whereis(to)
+        """Waits for a restart or an update. A call would reach only one worker of a pool."""
+        node, request = whereis(to, is_settled=True)
         while (pid := await self._ask(node, request, about=to)) is None:
             if not await self._ask(node, WillRun(to), about=to):
                 raise NoProcess(what=self._what, to=to)
-            if time.monotonic() + RESTART_POLL_SECONDS >= self._deadline:
+            if not self._has_time():
                 raise NotRestarted(what=self._what, to=to, seconds=self._timeout)
             await self._owner.pause(RESTART_POLL_SECONDS)
         return str(pid)
@@ -191,7 +215,8 @@ class AllHandle:
         cls = self.__members.cls
         if name not in (methods := methods_of(cls)):
             raise unknown_method(self, cls, name)
-        return AllMethod(self.__members, methods[name])
+        kind = CoroutineAllMethod if self.__members.lend is None else AllMethod
+        return kind(self.__members, methods[name])
 
     def __dir__(self) -> list[str]:
         return list(methods_of(self.__members.cls))
@@ -209,6 +234,8 @@ class AllMethod:
     def __init__(self, members: Members, method: Method) -> None:
         self._members = members
         self._method = method
+        self.__name__ = method.name
+        self.__qualname__ = method.title
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         """Returns the result of each member, by its address."""
@@ -259,3 +286,12 @@ class AllMethod:
         return round_.block(
             members.owner, members.lend, return_exceptions=members.return_exceptions
         )
+
+
+@markcoroutinefunction
+class CoroutineAllMethod(AllMethod):
+    """A method of an `AllHandle` for asyncio. `CoroutineMethod` explains the marks."""
+
+    @markcoroutinefunction
+    def cast(self, /, *args: Any, **kwargs: Any) -> Any:
+        return super().cast(*args, **kwargs)

@@ -31,7 +31,7 @@ NAME_CHARS_MAX = 100
 NAMES_MAX = 1024
 """The names of a script's functions whose pickles are kept."""
 bind_settings = number_settings.bind
-"""Pickles look for it here, since older workers have this module too."""
+"""Pickles look for it here: see `number_settings.attached`."""
 
 
 class RunTask(Request[bytes], frozen=True, tag="otp.Run"):

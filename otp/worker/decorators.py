@@ -1,6 +1,6 @@
 """Carries the call of a decorated method, so that the decorator gets it as the caller wrote it.
 
-Arguments travel by name, as in every call: pools, request digests and older nodes rely on that.
+Arguments travel by name, as in every call: pools, request digests and saved calls rely on that.
 A note lists those that were keywords, and the actor passes the others by position. A decorator
 that checks only keywords would overlook those, so the caller refuses such a call.
 
@@ -25,7 +25,7 @@ from otp.worker.hooks.headers import Arguments
 from otp.worker.wrapper_analysis import CACHE, Wrapping, wrapping_of
 
 KEYWORDS = "otp.keywords"
-"""The note. It travels inside `DEFAULTS`, which older nodes forward, save and ignore."""
+"""The note. It travels inside `DEFAULTS`, so it is forwarded and saved with the call."""
 _NUMBERED = re.compile(r"#(-?[0-9]{1,9})")
 
 Call = tuple[tuple[Any, ...], dict[str, Any]]
@@ -205,7 +205,7 @@ class Decorated:
         """Returns the call of the wrapper. `usual` is the form that a plain method would get."""
         args, kwargs = self._as_sent(arguments, usual)
         named = self._by_name(args, kwargs)
-        # Older callers do not refuse a call that hides an argument, and may have saved one.
+        # Callers refuse a call that hides an argument, but earlier versions may have saved one.
         if named and (arguments.keywords is None or self._hidden(named)):
             return (), named | kwargs
         return args, kwargs
@@ -213,9 +213,8 @@ class Decorated:
     def _as_sent(self, arguments: WrittenArguments, usual: Call | None) -> Call:
         if arguments.keywords is not None:
             return self._split(arguments, arguments.keywords)
-        # `otp call`, older nodes and their saved calls give only names. Keywords are the
-        # released form, and some decorators look for them, but a cache keyed on `args` is blind
-        # to them.
+        # `otp call` and the calls that earlier versions saved give only names. They become
+        # keywords, which some decorators look for, but a cache keyed on `args` is blind to those.
         call = usual or self._split(arguments, list(arguments))
         is_blind = not call[0] and self._wrapping.reads_only_positions
         if is_blind or self._dispatches or _mismatch(self._outer, *call):

@@ -12,7 +12,7 @@ import msgspec
 from pyee.base import EventEmitter
 
 from otp.core import codec, pickling
-from otp.core.handler_warnings import watch_for_dicts
+from otp.core.encoding.handler_warnings import watch_for_dicts
 from otp.core.imports.importer import find
 from otp.core.messages import Message, Reason, Request, stop_reason
 from otp.core.protocol.frames import MSGPACK

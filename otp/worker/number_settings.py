@@ -10,7 +10,7 @@ from functools import partial
 from types import CoroutineType
 from typing import Any
 
-from otp.core import script
+from otp.core import previous_release, script
 from otp.core.pickled import Reduced
 from otp.worker import process_end
 
@@ -61,12 +61,9 @@ def _loaded(module: str, name: str) -> Any:
 
 
 def attached(function: Callable[..., Any], settings: Settings) -> Any:
-    """Returns what to pickle, so that the receiver runs a function with these settings.
-
-    An older worker has no `bind_settings`. It calls `getattr`, which returns the function itself.
-    """
+    """Returns what to pickle, so that the receiver runs a function with these settings."""
     module = Reduced(script.imported, ("otp.worker.call",))
-    bind = Reduced(getattr, (module, "bind_settings", getattr))
+    bind = Reduced(getattr, (module, "bind_settings", previous_release.BIND_SETTINGS))
     return Reduced(operator.call, (bind, function, repr(settings), function))
 
 

@@ -74,8 +74,8 @@ def refusal(rights: Rights | None, message: object, envelope: Envelope, receiver
 def reserves_keys(child: object, *, is_other_user: bool) -> bool:
     """Whether a worker must not register unique keys under the path of the child with this spec.
 
-    Such a key would receive the child's messages. The node's own user may still do this to a
-    durable child, as earlier versions allowed.
+    Such a key would receive the child's messages. The node's own user may do this to a
+    durable child.
     """
     if not isinstance(child, WireSupervisor):
         return False
@@ -94,9 +94,7 @@ def _is_among(senders: Senders, envelope: Envelope, receiver: str) -> bool:
         case Senders.SAME_CHILD:
             return is_same_child and not origin & REMOTE
         case Senders.FRONTS:
-            # Nodes up to 0.2.0 do not say who calls, and their fronts must work during an upgrade.
-            is_older_node = origin == REMOTE and envelope.member is None
-            return is_older_node or (is_same_child and process == FRONT)
+            return is_same_child and process == FRONT
         case Senders.NODES:
             return origin == REMOTE or is_same_child
         case Senders.LOCAL_WORKERS:

@@ -17,7 +17,6 @@ from otp.core.system.linux import libc
 
 _handlers: list[weakref.ref[Any]] = []
 _files: list[weakref.ref[Any]] = []
-_flushes_c_streams = True
 
 
 def collect() -> None:
@@ -36,14 +35,6 @@ def collect() -> None:
     flush_files()
 
 
-def disown() -> None:
-    """Leaves all inherited buffers to the process that has forked this one without a flush."""
-    global _flushes_c_streams  # noqa: PLW0603 - it is a fact about this process
-    _flushes_c_streams = False
-    _handlers.clear()
-    _files.clear()
-
-
 def flush_handlers() -> None:
     """Passes on the records that handlers such as `MemoryHandler` hold."""
     for reference in _handlers:
@@ -57,8 +48,7 @@ def flush_files() -> None:
     for reference in _files:
         if (file := reference()) is not None:
             _flush(file)
-    if _flushes_c_streams:
-        libc.fflush(None)
+    libc.fflush(None)
 
 
 def _flush(buffer: Any) -> None:

@@ -1,7 +1,7 @@
 """The reader's side of a stream: asks an actor for one item, or one batch, after the other.
 
 A read asks for a batch by negating the number of its stream. A further field would hide the read
-from older mailrooms, which recognize it by its first bytes. Older readers get single items.
+from the mailroom, which recognizes it by its first bytes.
 """
 
 from __future__ import annotations

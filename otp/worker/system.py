@@ -97,6 +97,7 @@ class SystemRequestHandler:
     def _statistics(self) -> Snapshot:
         process, mailbox = self._process, self._process.mailbox
         up_seconds = time.monotonic() - self._started
+        waiting, waiting_bytes = mailbox.waiting()
         return Snapshot(
             path=process.path,
             since=self._since,
@@ -105,8 +106,8 @@ class SystemRequestHandler:
             cpu_seconds=time.process_time(),
             messages_in=mailbox.handled,
             messages_out=process.sent,
-            waiting=len(mailbox.queue) + len(mailbox.system_queue) + mailbox.taken,
-            waiting_bytes=mailbox.bytes,
+            waiting=waiting,
+            waiting_bytes=waiting_bytes,
             timers=len(process.timers),
             memory=linux.private_bytes(),
             suspended=mailbox.suspended,

@@ -191,11 +191,6 @@ def after_fork() -> None:
         hook()
 
 
-def forget_hooks() -> None:
-    """Keeps the forks of this child from running `after_fork` for the zygote's imports again."""
-    _hooks.after_fork.clear()
-
-
 def set_thread_counts(environment: Mapping[str, str]) -> None:
     """Applies variables such as OPENBLAS_NUM_THREADS to libraries that are imported already."""
     if "numpy" in sys.modules and any(name.endswith(THREADS_VARIABLES) for name in environment):

@@ -22,7 +22,8 @@ def server(monkeypatch):
     assert time.monotonic() - begun_at < SECONDS_MAX, "the silent address has used up the limit"
 
 
-def test_ballot_follow(server):
+def test_ballot_follow(server, monkeypatch):
+    monkeypatch.setattr("ballot.follow.site_client.CONNECT_SECONDS_MAX", 0.2)
     client = SiteClient([f"http://{HOST}:{server.port}/elections/lake/board"], report=print)
     assert client.text("/any") == b"OK"
 

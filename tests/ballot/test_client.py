@@ -261,7 +261,7 @@ def test_the_end_of_the_block_closes_all_connections(connect: Connect) -> None:
             await elections.command(cast("ann"))
 
     asyncio.run(block())
-    assert mailrooms.closed == [f"/run/{i}/mailroom.sock" for i in range(3)]
+    assert {*mailrooms.closed} == {f"/run/{i}/mailroom.sock" for i in range(3)}
 
 
 @pytest.mark.long
@@ -308,3 +308,26 @@ def test_a_timeout_is_called_slow(connect: Connect) -> None:
     _, elections = connect(*[passing(otp.CallTimeout)] * 1000)
     with pytest.raises(CommandTimeout, match="slow"):
         asyncio.run(elections.command(cast("ann"), timeout=1.0))
+
+
+def test_a_request_that_outlives_the_client_leaves_no_connection(connect: Connect) -> None:
+    mailrooms, elections = connect(passing(otp.Disconnected), Refused("not_open", "no"), nodes=1)
+
+    async def run() -> None:
+        async with elections:
+            sibling = asyncio.create_task(elections.outcome(KEY))
+        mailrooms.closed.clear()
+        await sibling  # it connects again
+
+    asyncio.run(run())
+    assert mailrooms.closed == ["/run/0/mailroom.sock"]
+
+
+def test_a_node_of_a_distant_version_is_skipped_unless_all_are(connect: Connect) -> None:
+    refusal = otp.WrongVersion(node="0.8.0", ours="0.10.0", step="restart it")
+    _, elections = connect(refusal, refusal, Refused("unknown", "no such election"))
+    assert asyncio.run(elections.outcome(KEY)).text == "no such election"
+
+    _, elections = connect(refusal, refusal, refusal)
+    with pytest.raises(otp.WrongVersion):
+        asyncio.run(elections.outcome(KEY))

@@ -8,7 +8,6 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-import otp
 from ballot.waking import may_wake
 from tests.otp.replication.copies import KEY, RECORD, C
 
@@ -16,7 +15,6 @@ Reply = tuple[bool | None, Exception | None]
 YES, NO, OFF, SILENCE = (True, None), (False, None), (None, None), (None, TimeoutError())
 MEMBERS: dict[str, list[Reply]] = {  # the replies of its manager and its journal
     "copy": [YES],
-    "older": [(None, otp.Undecodable(what="HasCopy", to="manager", problem="unknown"))],
     "away": [SILENCE],
     "refills": [NO, YES],
     "slow": [NO, SILENCE],
@@ -42,7 +40,6 @@ class Server:
     [
         ("copy copy copy copy copy", 3, True),
         ("refills away copy copy copy", 5, True),
-        ("copy older copy lost away", 3, True),
         ("refills refills refills copy copy", 5, False),
         ("copy copy lost lost away", 5, False),
         ("copy copy lost lost slow", 5, False),

@@ -1,9 +1,7 @@
-"""Version 0.7.0 refuses votes with rules that it would count differently, wherever it meets one."""
+"""The previous release refuses the votes that it would count differently, wherever it meets one."""
 
 import asyncio
-import json
 import re
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -15,7 +13,7 @@ from ballot.files.export.folder import load
 from tests.compat.stores.nodes import wait_for
 from tests.compat.stores.server import PASSPHRASE, Club
 from tests.otp.programs import run_python
-from tests.support.earlier import ROOT, code_of, git
+from tests.support.earlier import PREVIOUS_RELEASE, ROOT, code_of, git
 from tests.system.elections.clusters import SECONDS_MAX, ballot
 from tests.system.elections.mixed_cluster import NODES, TOKEN, mixed
 from tests.system.elections.polls import Poll
@@ -24,21 +22,25 @@ __all__ = ["mixed"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("newer-rules")]
 
-RELEASE = "3b931fd4"
 VOTES = {
     "meek": ("method: stv-meek\nseats: 2", "a b"),
     "bloc": ("method: star\nseats: 2", "a=5 b=3"),
     "turnout": ("method: irv\nrules: {min_turnout: 20 members}", "a"),
+    "vacant": ("method: approval\nseats: 2", "a c"),
     "plain": ("method: star", "a=5 b=3"),
 }
 """The rules and the only ballot of each vote."""
-NEWER = ("meek", "bloc", "turnout")
+NEWER = ("meek", "bloc", "turnout", "vacant")
+TOO_NEW = "newer version|'key_dir' is not a key"
+WINNERS = [("a", "b"), ("a", "b"), (), ("a", "c")]
 
 
 @pytest.fixture(scope="module")
 def earlier(tmp_path_factory):
-    folder = code_of(RELEASE, tmp_path_factory.mktemp("code"))
-    (folder / "verify.py").write_bytes(git(RELEASE, "show", f"{RELEASE}:examples/verify.py"))
+    folder = code_of(PREVIOUS_RELEASE, tmp_path_factory.mktemp("code"))
+    (folder / "verify.py").write_bytes(
+        git(PREVIOUS_RELEASE, "show", f"{PREVIOUS_RELEASE}:examples/verify.py")
+    )
     return folder
 
 
@@ -49,7 +51,9 @@ def saved(tmp_path_factory):
     with Club(folder / "server", "--url", "https://vote.club.example", "--name", "Club") as club:
         for name, (rules, choice) in VOTES.items():
             key, file = f"club/{name}", folder / "vote.yaml"
-            file.write_text(f"key: {key}\ntitle: T\ncandidates: {{a: A, b: B, c: C}}\n{rules}\n")
+            last = "{name: C, none_of_the_above: true}" if name == "vacant" else "C"
+            candidates = f"candidates: {{a: A, b: B, c: {last}}}"
+            file.write_text(f"key: {key}\ntitle: T\n{candidates}\n{rules}\n")
             club.command("create", str(file))
             club.command("open", key)
             club.command("cast", key, "--credential", "ann", *choice.split())
@@ -75,7 +79,7 @@ def download(club: Club, path: str, file: Path) -> None:
 
 
 @pytest.mark.parametrize("name", VOTES)
-def test_only_exports_with_newer_rules_are_refused(earlier, saved, name):
+def test_all_new_exports_are_refused(earlier, saved, name):
     for program, file, refusal in (
         ("-m ballot count", name, 2),
         ("-m ballot verify", f"{name}-export.zip", 2),
@@ -85,32 +89,26 @@ def test_only_exports_with_newer_rules_are_refused(earlier, saved, name):
     ):
         done = run_python(*program.split(), str(saved / file), cwd=earlier)
         said = done.stdout + done.stderr
-        assert done.returncode == (refusal if name in NEWER else 0), said
-        assert bool(re.search(r"ballot-election/5|result\.rules", said)) == (name in NEWER), said
+        assert done.returncode == refusal, said
+        assert re.search(r"ballot-election/6|result\.rules", said), said
 
 
 def test_a_backup_is_refused(earlier, saved, tmp_path):
     words = ("serve", "--dir", str(tmp_path / "server"), "--restore", str(saved / "backup"))
     done = run_python("-m", "ballot", *words, cwd=earlier, input=PASSPHRASE, start_new_session=True)
     assert done.returncode != 0
-    assert "newer version" in done.stderr
+    assert re.search(TOO_NEW, done.stderr)
 
 
-def test_a_downgraded_server_counts_only_other_votes_and_loses_none(earlier, saved, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.chdir(earlier)
-        patch.setenv("PYTHONPATH", str(earlier))
-        with Club(saved / "server") as club:
-            assert json.loads(club.fetch("api/community"))["level"] == 11
-            with ThreadPoolExecutor() as pool:  # each request waits for a writer in vain
-                paths = [f"api/elections/club/{name}/export.zip" for name in NEWER]
-                answers = [pool.submit(club.fetch, path) for path in paths]
-            assert [each.exception().code for each in answers] == [503] * len(NEWER)
-            assert club.result("club/plain")["winners"] == ["a"]
+def test_a_downgraded_server_refuses_to_start_and_loses_nothing(earlier, saved):
+    words = ("serve", "--dir", str(saved / "server"))
+    done = run_python("-m", "ballot", *words, cwd=earlier, timeout=SECONDS_MAX)
+    assert done.returncode != 0
+    assert re.search(TOO_NEW, done.stderr)
 
     with Club(saved / "server") as club:
-        winners = [club.result(f"club/{name}")["winners"] for name in NEWER]
-    assert winners == [["a", "b"], ["a", "b"], []]
+        winners = [tuple(club.result(f"club/{name}")["winners"]) for name in NEWER]
+    assert winners == WINNERS
 
 
 def test_an_older_node_holds_such_votes_back_and_never_writes_one(earlier, saved, mixed):
@@ -142,6 +140,6 @@ def test_an_older_node_holds_such_votes_back_and_never_writes_one(earlier, saved
                 await poll.five()
                 assert await poll.writer() != older
                 winners.append((await elections.outcome(poll.key, count=True)).result.winners)
-            assert winners == [("a", "b"), ("a", "b"), ()]
+            assert winners == WINNERS
 
     asyncio.run(vote())

@@ -1,6 +1,6 @@
 """A world without processes: supervisors are the pure state machine, workers and time simulated.
 
-It is the second shell around `otp.supervisor.strategy`, beside the one that runs real processes.
+It is the second shell around `otp.supervisor.machine`, beside the one that runs real processes.
 Everything that happens is an entry of one agenda, ordered by virtual time and then by arrival, so a
 scenario always takes the same course and hours pass in no time.
 """
@@ -37,7 +37,7 @@ from otp.supervisor.events import (
     SupervisorExited,
     SupervisorStarted,
 )
-from otp.supervisor.strategy import SupervisorMachine
+from otp.supervisor.machine import SupervisorMachine
 from tests.conformance import words
 from tests.conformance.scenario import (
     Group,

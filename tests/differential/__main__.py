@@ -10,7 +10,7 @@ import tempfile
 from itertools import islice
 from pathlib import Path
 
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.system.disks import is_on_disk
 from tests.differential.cases import for_direct_handle, random_cases
 from tests.differential.compare import start_comparer

@@ -16,7 +16,7 @@ from types import ModuleType
 from typing import Any
 
 import otp
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from tests.differential.allowed import RULES
 from tests.differential.cases import Case
 from tests.differential.observe import WAIT_SECONDS, Observation, observe

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.worker.decorators import Decorated
 from tests.differential.allowed import RULES, WITHOUT_RULE
 from tests.differential.cases import Case, for_direct_handle, random_cases

@@ -94,4 +94,5 @@ def machine(otp_disk_path):
         made.install("mail", f'echo "$*: $(cat)" >> {otp_disk_path}/mails')
         made.install("gunicorn", f"test -e {otp_disk_path}/broken && exit 1; exec sleep 1000")
         yield made
+        made.attempt("cd shop; otp stop")
         made.attempt("otp stop || true; test ! -d rehearsal || otp stop --name rehearsal")

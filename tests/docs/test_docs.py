@@ -305,7 +305,10 @@ def test_the_examples_of_a_count_print_what_the_page_shows(
             out, error = capsys.readouterr()
             if code == 2:  # a question, which has other lines without a terminal
                 question, *answers = lines_shown
-                assert question in error and all(f" {one.split()[1]}:" in error for one in answers)
+                assert question in error
+                for answer in answers:
+                    _key, text = answer.split(maxsplit=1)
+                    assert f"  {text}:" in error
                 continue
             printed = " ".join(out.split())
             assert code == 0 and [line for line in lines_shown if line not in printed] == []

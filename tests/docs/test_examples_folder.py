@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import lzma
 import os
+import random
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -181,6 +184,69 @@ def test_a_killed_web_server_leaves_no_orphans(
     eventually(lambda: not any(map(alive, pids)))
 
 
+@pytest.mark.long
+@pytest.mark.skipif(not FASTAPI, reason="needs fastapi and uvicorn: pip install '.[examples]'")
+def test_background_jobs_survive_kills_and_can_fail_or_be_cancelled(
+    run: Run, tmp_path: Path
+) -> None:
+    port = str(ports_in_a_row(1))
+    url = f"http://127.0.0.1:{port}"
+
+    def serve() -> subprocess.Popen[str]:
+        words = ("-m", "uvicorn", "--app-dir", "examples", "--port", port, "background_jobs:app")
+        server = run(*words, "--no-access-log", JOBS_DIR=str(tmp_path))
+        eventually(lambda: fetch(url), ignoring=(OSError,), within=SECONDS_MAX)
+        return server
+
+    def upload(content: bytes) -> tuple[str, Path]:
+        """Returns the job's page and its folder."""
+        with urllib.request.urlopen(f"{url}/jobs", content, timeout=SECONDS_MAX) as page:
+            return page.url, tmp_path / "files" / page.url.rpartition("/")[2]
+
+    def wait_for(job: str, text: str) -> None:
+        eventually(lambda: re.search(f"<p>{text}", fetch(job)), within=SECONDS_MAX)
+
+    def kill_worker(folder: Path) -> None:
+        (part,) = eventually(lambda: list(folder.glob("*.part")), within=SECONDS_MAX)
+        part.unlink()
+        os.kill(int(part.stem), signal.SIGKILL)
+
+    server = serve()
+    slow = random.Random(0).randbytes(2**20 * 10)
+
+    with socket.create_connection(("127.0.0.1", int(port))) as broken:
+        broken.sendall(b"POST /jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nhalf")
+        eventually(lambda: any(tmp_path.glob("files/*")), within=SECONDS_MAX)
+    eventually(lambda: not any(tmp_path.glob("files/*")), within=SECONDS_MAX)
+
+    job, folder = upload(slow)
+    wait_for(job, r"running \d+%")
+    fetch(f"{job}/cancel", "")
+    wait_for(job, "cancelled")
+    (part,) = folder.glob("*.part")
+    worker = psutil.Process(int(part.stem))
+    eventually(lambda: str(part) not in (file.path for file in worker.open_files()))
+    assert not (folder / "result.xz").exists()
+
+    job, folder = upload(slow)
+    for _ in range(3):
+        kill_worker(folder)
+    wait_for(job, "failed ServerDown")
+    with pytest.raises(OSError, match="no result: the job is failed"):
+        fetch(f"{job}/result")
+
+    content = slow[: 2**20 * 3]
+    job, folder = upload(content)
+    kill_worker(folder)
+    pids = below(server)
+    server.kill()
+    eventually(lambda: not any(map(alive, pids)), within=SECONDS_MAX)
+    serve()
+    wait_for(job, "done")
+    with urllib.request.urlopen(f"{job}/result", timeout=SECONDS_MAX) as download:
+        assert lzma.decompress(download.read()) == content
+
+
 def below(process: subprocess.Popen[str]) -> list[int]:
     return [child.pid for child in psutil.Process(process.pid).children(recursive=True)]
 
@@ -202,7 +268,7 @@ def test_the_container_runs_the_stack() -> None:
 
 def test_each_example_shows_its_command_and_the_docs_name_it() -> None:
     start = (ROOT / "docs" / "otp" / "getting-started.md").read_text(encoding="utf-8")
-    for file in ("web_app.py", "job_queue.py", "stack/supervisors.yaml"):
+    for file in ("web_app.py", "background_jobs.py", "job_queue.py", "stack/supervisors.yaml"):
         text = (ROOT / "examples" / file).read_text(encoding="utf-8")
         assert f"examples/{file}" in text or "--app-dir examples" in text
         assert f"`examples/{file}`" in start

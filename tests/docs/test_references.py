@@ -197,10 +197,10 @@ ENVIRONMENT = re.compile(r"env|environ|environment|getenv|putenv|unsetenv|own_en
 MAY_USE_VARIABLES = re.compile(r"""["'][A-Z][A-Z0-9_]+["']|[( ][A-Z][A-Z0-9_]+=""")
 """Parsing only the files that match saves most of the time."""
 NOT_VARIABLES = {
-    "DEFAULT_LOG",  # a constant that `otp.aio` looks up
     *("STORE_NAME", "IS_OP"),  # opcodes
     "ROUND_HALF_EVEN",  # of `decimal`
     "MKL",
+    "MSG_NOSIGNAL",  # a flag of sockets
     "MT19937",  # a class of numpy
     *("OTP_CHILD", "SYSLOG_IDENTIFIER", "PRIORITY"),  # fields of the systemd journal
     *("SC_CLK_TCK", "SC_OPEN_MAX", "SC_PAGE_SIZE"),  # for sysconf

@@ -140,6 +140,6 @@ def test_an_application_survives_a_crash_loop_and_a_broken_release(machine):
 
     type_in_shop(recipe(PAGE, "otp rollback"))
     assert version() == 1
-    assert "next start of the node may fail" in type_in_shop("otp status")
+    assert "migrate is skipped" in type_in_shop("otp status")
     type_in_shop("otp deploy --migrate")
-    assert "may fail" not in type_in_shop("otp status")
+    assert "is skipped" not in type_in_shop("otp status")

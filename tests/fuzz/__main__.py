@@ -21,8 +21,8 @@ from random import Random
 from typing import Any
 
 import otp
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import socket_in
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import socket_in
 from otp.core.network.transport import with_length
 from otp.core.requests import GetDeclared, Subscribe
 from tests.fuzz.frames import Frames

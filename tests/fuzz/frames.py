@@ -151,7 +151,7 @@ class Frames:
                 r.Subscribe(),
                 r.RecentReports(pick((0, 5, -1, 2**60)), pick((False, True))),
                 r.GetDeclared(),
-                r.Reload(new, pick((b"", digest(new)))),
+                r.Update(f"u{self._random.random()}", tree=new, seen=pick((b"", digest(new)))),
             )
         )
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from otp.spec.groups import GROUP_STRATEGIES
 from tests.going_back.draws import LIFETIMES, MIGRATION, Release, Tree, draw_tree, use_production
-from tests.going_back.judge import COMMANDS_MAX, REPEAT, WayBackLost, Words, commands_in
+from tests.going_back.judge import COMMANDS_MAX, WayBackLost, Words, commands_in
 from tests.going_back.simulated import LOAD_SECONDS, SimulatedSite, in_new_project
 
 TROUBLES = ("bad release", "bad release", "outage", "reboot", "reboot", "stopped migration")
@@ -141,9 +141,6 @@ class Operator:
             if is_patient and self._comes_up(briefly=True):
                 return
 
-            if REPEAT in last_line:
-                words = update
-                continue
             if not advised and "see `otp wait`" in last_line:
                 words = ("wait",)
                 continue

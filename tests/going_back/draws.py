@@ -37,7 +37,8 @@ class Release:
 class Tree:
     """The content of `supervisors.yaml`, and the address of each process that should be running.
 
-    A migration that `is_strict` fails on a revision that it does not know, as Alembic does.
+    A migration that `is_strict` fails on a revision that it does not know, as Alembic does. Any
+    other makes the database match its own revision, and so drops the newer tables.
     """
 
     fields: Fields

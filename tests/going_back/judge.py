@@ -34,11 +34,7 @@ STEPS = {
 }
 """The weight of each step."""
 ONLY_READ = ("logs", "events", "ps", "status", "diff", "check", "wait")
-SKIP = ("deploy", "--no-migrate")
-REVERSE = "reverse the newer migration"
-"""The only advice that is not a command of `otp`."""
-REPEAT = "which then does not wait for it"
-"""Advises the same command once more, since the tree has changed while it ran."""
+SKIPPED = "skipped until you deploy another release"
 TOO_LATE = "otp deploy: not running: "
 """A crash loop has ended the node while the command was starting. Once a node has accepted a
 deploy, its exit gives another message."""
@@ -95,6 +91,7 @@ class Judge:
         self.releases = {1: Release(1, revision=1)}
         self.chain = [1]  # what the link has led to, without what was rolled back; newest last
         self._dormant: list[Release] = []
+        self._revision = 0  # the highest that the database has had
 
     def play(self, steps: int) -> None:
         """Takes random steps, and then goes back for the last time."""
@@ -183,6 +180,7 @@ class Judge:
         text = self.site.otp(*words)
         self.tell(f"$ otp {shlex.join(words)}\n{text}".rstrip())
         self._follow_link(is_back=words[0] == "rollback")
+        self._require_whole_data()
         return text
 
     def _follow_link(self, *, is_back: bool) -> None:
@@ -250,32 +248,20 @@ class Judge:
                 words = usual
             elif not was_up:
                 words = ("run", "-d")
-            elif not site.reaches(lambda: self._is_decided(goal), briefly=self._is_behind(goal)):
+            elif not site.reaches(lambda: self._is_decided(goal)):
                 words = ("status",)
             elif site.is_up():
-                self._check_warning(goal)
+                self._check_note(goal)
                 return
-            elif self._is_behind(goal):
-                continue
             else:
                 raise WayBackLost(f"the node has exited with the good release {goal}")
 
             text = self._otp(*words)
             self.seen[" ".join(word for word in words if "/" not in word)] += 1
-            is_first_try = words not in tried
             tried.add(words)
             if self.chain[-1] != linked or site.is_up() != was_up:
                 advice = ()
                 tried.clear()
-            elif linked == goal and SKIP in commands_in(text):
-                self._skip_migration(goal)
-                advice = ()
-            elif linked == goal and REVERSE in text and self._is_behind(goal):
-                self._reverse_migration(goal)
-                advice = ()
-            elif REPEAT in text and is_first_try:
-                self.seen["repeats"] += 1
-                advice = words
             else:
                 advice = self._advice(text, goal, tried)
         raise WayBackLost(f"release {goal} does not run after {COMMANDS_MAX} commands")
@@ -306,37 +292,21 @@ class Judge:
             self._otp("status")
             raise WayBackLost(f"{problem}; running: {self.site.running()}")
 
-    def _is_behind(self, number: int) -> bool:
-        """Whether the migration of this release would fail on today's database."""
-        return self.tree.is_strict and self.site.revision > self.releases[number].revision
+    def _require_whole_data(self) -> None:
+        if self.site.revision < self._revision:
+            raise WayBackLost(f"an old migration has dropped revision {self._revision}")
+        self._revision = self.site.revision
 
-    def _check_warning(self, goal: int) -> None:
-        if self._is_behind(goal) and REVERSE not in self._otp("status"):
-            raise WayBackLost("the next boot will fail at the migration, but the status is silent")
-
-    def _skip_migration(self, goal: int) -> None:
-        self.seen["skipped migrations"] += 1
-        self._otp(*SKIP)
-        self._require_serving(goal, "the children still wait for the migration")
-
-    def _reverse_migration(self, goal: int) -> None:
-        self.tell(f"the database returns to revision {self.releases[goal].revision}")
-        self.seen["reversed migrations"] += 1
-        self.site.revision = self.releases[goal].revision
+    def _check_note(self, goal: int) -> None:
+        if self.tree.has_migration and self.site.revision > self.releases[goal].revision:
+            self.seen["releases behind the data"] += 1
+            if SKIPPED not in self._otp("status"):
+                raise WayBackLost("the data is newer than the release, but the status is silent")
 
     def _check_next_boot(self) -> None:
-        """Heeds the status, and reboots. Without further help, the release must come back."""
+        """Reboots. Without any help, the release must come back."""
         goal = self.chain[-1]
         self.seen["boots"] += 1
-        if REVERSE in (status := self._otp("status")):
-            note = next(line for line in status.splitlines() if REVERSE in line)
-            test = commands_in(note)[0]
-            self._otp(*test)
-            if REVERSE in self._otp("status"):
-                if not self._is_behind(goal):
-                    raise WayBackLost("the migration has passed, but the note stays")
-                self._reverse_migration(goal)
-
         self._restart(is_killed=self.choices.random() < 0.5)
         self._require_serving(goal, f"release {goal} does not survive a reboot")
         if self.chain[-1] != goal:

@@ -42,9 +42,9 @@ if test -e {trigger}; then
     case {defect!r} in import | migration) exit 1 ;; esac
 fi
 have=$(cat {database})
-if test $have -gt {revision}; then
+if {is_strict} && test $have -gt {revision}; then
     echo "unknown revision $have"
-    exit {code_if_behind}
+    exit 255
 fi
 echo {revision} > {database}.$$
 mv {database}.$$ {database}
@@ -99,7 +99,7 @@ class RealSite:
             "victim": release.victim or "nobody",
             "lifetime": round(release.lifetime * SLOWNESS, 3),
             "code": 0 if release.defect == "exit 0" else 1,
-            "code_if_behind": 255 if self._tree.is_strict else 0,
+            "is_strict": "true" if self._tree.is_strict else "false",
             "trigger": self.folder / f"triggered-{release.number}",
             "database": self._database,
         }

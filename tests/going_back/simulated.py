@@ -23,7 +23,7 @@ from otp.cli.main import main
 from otp.client import finding
 from otp.client.control import release_tree, start_check
 from otp.client.control.release_tree_job import ReleaseTree
-from otp.client.control_connection import ControlConnection, NoReplyInTime
+from otp.client.nodes.control_connection import ControlConnection, NoReplyInTime
 from otp.core import requests
 from otp.core.codec import to_exception
 from otp.core.errors import Disconnected, OtpError
@@ -253,8 +253,8 @@ class SimulatedSite:
 
     def migrate(self, number: int) -> bool:
         release = self.releases[number]
-        if self.revision > release.revision:
-            return not self._is_strict
+        if self.revision > release.revision and self._is_strict:
+            return False
         self.revision = release.revision
         return True
 
@@ -306,10 +306,9 @@ class SimulatedSite:
                 raise AssertionError(f"no such command: {words}: {output.getvalue()}") from None
         return output.getvalue()
 
-    def _boot(self, arguments: object, on_config: Callable[..., None]) -> None:
+    def _boot(self, arguments: object) -> None:
         """Takes the place of the part of `otp run` that starts a node."""
         assert self._node is None, "a node is running"
-        on_config(self.config())
         node = Node(self)
         has_actors = bool(node.parts.releases.table.current.modules)
         if has_actors and not self.can_import(self.config().code):

@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 
 from otp.supervisor.releases.file import ReleaseFile
+from otp.supervisor.releases.memory import ReleaseMemory
 from otp.updates import migrations
 from otp.updates.migrations import MigrationWatch
 from otp.updates.next_step import NextStep
@@ -46,7 +47,7 @@ def test_a_repair_passes_although_the_old_migration_fails_and_its_group_crashes(
     assert play([882508176])["repairs"]
 
 
-def test_a_way_back_that_waits_in_vain_for_the_outgoing_migration_names_it(monkeypatch):
+def test_a_way_back_never_waits_for_the_outgoing_migration(monkeypatch):
     def draw_without_followers(choices, *, slowness):
         tree = draw_tree(choices, slowness=slowness)
         tree.fields["update"] = {"group": False}
@@ -54,10 +55,9 @@ def test_a_way_back_that_waits_in_vain_for_the_outgoing_migration_names_it(monke
 
     monkeypatch.setattr(simulated, "draw_tree", draw_without_followers)
     story = []
-    seen = simulated.play(704130281, tell=story.append)
+    simulated.play(704130281, tell=story.append)
 
-    assert seen["repeats"] == 1
-    assert any("shop/migrate has run again and failed, so shop/program2" in one for one in story)
+    assert not any("waits for" in one or "is waiting for" in one for one in story)
 
 
 @pytest.mark.long
@@ -65,16 +65,16 @@ def test_many_trees_and_defects_never_lose_the_way_back():
     seen = play([*range(1, 151), 8421500])  # in the last one, nothing retries the old migration
 
     assert seen["repairs"]
-    assert seen["skipped migrations"]
-    assert seen["reversed migrations"]
+    assert seen["releases behind the data"]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "method", "problem"),
     [
-        (ReleaseFile, "write", "no advice leads to"),
-        (MigrationWatch, "note", "status is silent|no advice"),
+        (ReleaseFile, "write", "no advice leads to|an old migration|survive a reboot"),
+        (MigrationWatch, "note", "status is silent"),
+        (ReleaseMemory, "skips", "an old migration|survive a reboot|no advice|has exited"),
     ],
 )
 def test_the_judge_notices_a_node_that_forgets(monkeypatch, cls, method, problem):

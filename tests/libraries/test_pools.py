@@ -1,4 +1,4 @@
-"""tqdm, dask and `datasets` run on our pools, although they rely on the standard ones' inside."""
+"""Libraries run on our pools, although they rely on the inside of the standard ones."""
 
 import textwrap
 from importlib.util import find_spec
@@ -84,6 +84,20 @@ def test_dask_computes_on_both_pools_also_after_a_crash(run):
                     assert total(range(20)) == 380
                 else:
                     raise AssertionError("the crash was not reported")
+    """)
+
+
+@needs("torch")
+def test_a_worker_writes_to_a_shared_tensor_in_its_arguments(run):
+    run("""
+        import operator, torch, torch.multiprocessing
+
+        tensor = torch.zeros(2).share_memory_()
+        with Pool(1) as pool:
+            pool.apply(operator.setitem, (tensor, 0, 1))
+        with Executor(1) as executor:
+            executor.submit(operator.setitem, tensor, 1, 2).result()
+        assert tensor.tolist() == [1, 2]
     """)
 
 

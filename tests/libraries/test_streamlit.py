@@ -127,7 +127,8 @@ def test_two_visitors_keep_their_own_variables(server, tmp_path):
     ("pool", "guard", "mode"),
     [
         ("Executor(1)", "", "copies"),
-        ("ProcessPoolExecutor(1, multiprocessing.get_context('fork'))", "", "copies"),
+        ("ProcessPoolExecutor(1, multiprocessing.get_context('fork'))", "", "fork"),
+        ("ProcessPoolExecutor(1, run_script=False)", "", "copies"),
         ("ProcessPoolExecutor(1)", GUARD, "script"),
         ("ProcessPoolExecutor(1)", "", "fork"),
         ("ProcessPool(1, fork=True)", "", "fork"),

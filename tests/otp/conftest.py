@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from otp.cli import main
-from otp.client.run_dir import RUNS_DIR, exit_text
+from otp.client.nodes.run_dir import RUNS_DIR, exit_text
 from tests.otp.programs import COUNTER, SUPERVISORS, Command, write
 from tests.support.orphans import stop_site_node
 

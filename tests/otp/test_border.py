@@ -10,7 +10,7 @@ import otp
 from docs.references.layers import band_of, layers_of
 
 ROOT = Path(otp.__file__).parents[1]
-MODULES_MAX = 312
+MODULES_MAX = 331
 """Only modules of `otp` count, since those of the standard library vary with Python's version."""
 RUN_SECONDS_MAX = 60
 

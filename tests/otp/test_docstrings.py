@@ -19,7 +19,6 @@ import otp
 import otp.aio
 from otp.actor import signatures
 from otp.client.aio_tasks import AsyncTask
-from otp.client.start import _InEditors
 from tests.otp import docstring_names as names
 
 pytestmark = pytest.mark.long
@@ -89,12 +88,13 @@ def test_help_explains_the_settings_of_an_actor():
     assert set(re.findall(r"- `(\w+)`:", otp.Actor.__doc__)) == settings
 
 
-def test_editors_know_every_option_of_start():
-    real = inspect.signature(otp.start).parameters
-    shown = dict(inspect.signature(_InEditors.start).parameters)
-    options = {name: shown.pop(name) for name in otp.NodeOptions.__struct_fields__}
-    assert list(shown.values()) == list(real.values())
-    assert [name for name, one in options.items() if not one.annotation.endswith(" | Any")] == []
+def test_every_option_of_a_node_is_a_keyword_of_start(monkeypatch):
+    options = {name: object() for name in otp.NodeOptions.__struct_fields__}
+    monkeypatch.setitem(otp.start.__globals__, "launch", lambda kind, tree, **passed: passed)
+
+    assert options.keys() <= inspect.signature(otp.start).parameters.keys()
+    assert otp.start(None, **options) == {"log": None, "environ": None, **options}
+    assert otp.start(None) == {"log": None, "environ": None}
 
 
 def children_for(code, folder):

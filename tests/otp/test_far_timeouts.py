@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from otp.client.control import cluster
-from otp.core.cluster import ClusterView, NodeReport
 from otp.core.errors import CallTimeout, OtpError
 from otp.core.protocol.frames import CALL, Envelope, OpenPool, Shutdown
 from otp.core.tree import DurableConfig
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.durable.backup import archive, live
 from otp.durable.cluster import health_poller
 from otp.durable.cluster.health_poller import HealthPoller

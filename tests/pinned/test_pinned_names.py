@@ -1,9 +1,9 @@
 """Names that other versions know: see "Move or rename code" in docs/changing-code.md."""
 
+import dataclasses
 import importlib
 import inspect
 import pkgutil
-import re
 from collections import Counter
 from functools import cache
 from pathlib import Path
@@ -16,7 +16,7 @@ import ballot
 import otp
 import otp.aio
 import otp.sys
-from otp.core.former_names import MOVED
+from otp.core.record import Record
 
 LISTS = Path(__file__).parent
 
@@ -43,11 +43,22 @@ def all_classes():
 
 
 def all_structs():
-    return {cls for cls in all_classes() if issubclass(cls, msgspec.Struct)}
+    return {cls for cls in all_classes() if issubclass(cls, msgspec.Struct | Record)} - {Record}
+
+
+def tag_of(cls):
+    return None if issubclass(cls, Record) else cls.__struct_config__.tag
+
+
+def field_types(cls):
+    fields = dataclasses.fields if issubclass(cls, Record) else msgspec.structs.fields
+    return [field.type for field in fields(cls)]
 
 
 def shape(cls):
     """Describes the encoding, which depends on neither the module nor the name of the class."""
+    if issubclass(cls, Record):
+        return f"{{{' '.join(sorted(cls.__match_args__))}}}"
     config = cls.__struct_config__
     tag = "" if config.tag is None else f"{config.tag_field}={config.tag} "
     if config.array_like:
@@ -64,7 +75,7 @@ def with_nested(structs):
         hints.extend(get_args(hint))
         if isinstance(hint, type) and hint in known and hint not in found:
             found.add(hint)
-            hints.extend(field.type for field in msgspec.structs.fields(hint))
+            hints.extend(field_types(hint))
     return found
 
 
@@ -72,7 +83,8 @@ def path_of(value):
     """Returns what pickle writes: the defining module, and a struct's fields by position."""
     if isinstance(value, ModuleType):
         return value.__name__
-    fields = getattr(value, "__struct_fields__", ())
+    is_record = isinstance(value, type) and issubclass(value, Record)
+    fields = value.__match_args__ if is_record else getattr(value, "__struct_fields__", ())
     return " ".join([f"{value.__module__}:{value.__qualname__}", *fields])
 
 
@@ -83,18 +95,9 @@ def test_pinned_paths_are_unchanged():
             found = path_of(pkgutil.resolve_name(entry.split()[0]))
         except (ImportError, AttributeError) as error:
             found = error
-        if found not in (entry, f"otp.{MOVED.get(entry.removeprefix('otp.'))}"):  # it forwards
+        if found != entry:
             changed.append(f"{entry}\n    now: {found}")
     assert not changed, "Other versions need these paths:\n" + "\n".join(changed)
-
-
-def test_no_module_that_must_stay_is_listed_as_expiring():
-    def modules(text):
-        return set(re.findall(r"^[\w.]+", text, re.MULTILINE))
-
-    lasting, expiring = (LISTS / "paths.txt").read_text().split("# Only imported late")
-
-    assert modules(lasting) & modules(expiring) == set()
 
 
 def assert_pinned(values):
@@ -110,18 +113,6 @@ def test_public_classes_and_functions_are_pinned():
     assert_pinned(value for value in public if inspect.isclass(value) or inspect.isfunction(value))
 
 
-def test_functions_that_pickles_name_as_text_are_pinned():
-    root = Path(otp.__file__).parents[1]
-    functions = []
-    for file in root.glob("otp/**/*.py"):
-        module = ".".join(file.relative_to(root).with_suffix("").parts)
-        source = file.read_text(encoding="utf-8")
-        for name in re.findall(r"(?<!def )reduce_newer\(\s*([\w.]+)", source):
-            functions.append(pkgutil.resolve_name(f"{module}:{name}"))
-    assert functions
-    assert_pinned(functions)
-
-
 def test_pinned_structs_keep_their_tags_and_fields():
     # Counting keeps one struct from standing in for another with the same fields.
     lost = Counter(entries("structs.txt")) - Counter(map(shape, all_structs()))
@@ -131,9 +122,7 @@ def test_pinned_structs_keep_their_tags_and_fields():
 def test_tagged_and_nested_structs_are_pinned():
     pinned = Counter(entries("structs.txt"))
     structs = with_nested(
-        cls
-        for cls in all_structs()
-        if cls.__struct_config__.tag is not None or shape(cls) in pinned
+        cls for cls in all_structs() if tag_of(cls) is not None or shape(cls) in pinned
     )
     missing = Counter(map(shape, structs)) - pinned
     lines = sorted(f"{shape(cls)}  # {cls.__name__}" for cls in structs if shape(cls) in missing)

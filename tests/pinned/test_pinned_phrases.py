@@ -5,7 +5,7 @@ import pkgutil
 from typing import get_args
 
 from otp.core import phrases
-from otp.core.messages import Reason, ReasonKind
+from otp.core.reason import Reason, ReasonKind
 from otp.core.reports import ChildExited, ChildStartFailed, report_text
 from otp.core.requests import RestartChild, TerminateChild
 from otp.core.tree import WireChild, WireSupervisor
@@ -40,7 +40,7 @@ def test_a_last_exit_begins_with_its_kind():
 
 def test_no_kind_of_exit_is_renamed():
     kinds = {"normal", "shutdown", "killed", "crash", "noconnection", "noproc"}
-    assert kinds - {*get_args(ReasonKind)} == set()
+    assert kinds - {*get_args(ReasonKind.__value__)} == set()
 
 
 def test_no_word_of_a_refusal_is_renamed():

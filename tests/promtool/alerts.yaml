@@ -21,6 +21,7 @@ tests:
     input_series:
       - {series: 'up{job="ballot", instance="MI-A-1"}', values: 1x20}
       - {series: 'ballot_elections{instance="MI-A-1"}', values: 1x20}
+      - {series: 'ballot_sleeping_elections{instance="MI-A-1"}', values: 0x20}
       - {series: 'ballot_writer{instance="MI-A-1", election="lake/site"}', values: 1x20}
       - {series: 'ballot_complete_copies{instance="MI-A-1", election="lake/site"}', values: 5x20}
       - {series: 'ballot_unreachable_copies{instance="MI-A-1"}', values: 0x20}
@@ -45,7 +46,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'ballot_elections{instance="MI-A-1"}', values: 3x20}
+      - {series: 'ballot_sleeping_elections{instance="MI-A-1"}', values: 0x20}
       - {series: 'ballot_elections{instance="MI-A-2"}', values: 3x20}
+      - {series: 'ballot_sleeping_elections{instance="MI-A-2"}', values: 0x20}
     alert_rule_test:
       - alertname: ElectionWithoutWriter
         eval_time: 5m
@@ -74,6 +77,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'ballot_elections{instance="MI-A-1"}', values: 3x20}
+      - {series: 'ballot_sleeping_elections{instance="MI-A-1"}', values: 0x20}
       - {series: 'ballot_writer{instance="MI-A-1", election="lake/site"}', values: 1x20}
       - {series: 'ballot_writer{instance="MI-A-2", election="lake/star"}', values: 1x20}
     alert_rule_test:
@@ -130,7 +134,7 @@ tests:
           - exp_labels: {instance: MI-A-2, severity: warning}
             exp_annotations:
               summary: MI-A-2 has not written its journal for 5m 0s
-              action: "Check the disk: it is full or slow. Elections continue in the meantime."
+              action: "Check the disk: it is full or slow. An election stops if three of its nodes cannot write."
 
   - name: a node is down, copies are missing, and followers are slow
     interval: 1m

@@ -28,7 +28,9 @@ from benchmarks.forks import table as forks
 from benchmarks.manual import __main__ as manual
 from benchmarks.manual import pages
 from benchmarks.manual.steps import SEPARATE, STEPS
-from benchmarks.peers import comparison
+from benchmarks.peers import comparison, job_comparison
+from benchmarks.pools import __main__ as pools
+from benchmarks.pools import table as pools_table
 from benchmarks.recovery import __main__ as recovery
 from benchmarks.recovery import cuts, table
 from benchmarks.report import Row
@@ -142,6 +144,8 @@ on-demand: large replies
 on-demand: memory of the relay (PSS)
 election: one in flight; floor: NATS
 election: 256 in flight; floor: NATS
+election on disk: one in flight; floor: in RAM
+election on disk: 256 in flight; floor: in RAM
 Executor: 500 tasks of 0.5 ms; floor: ProcessPoolExecutor
 5,000 tiny tasks, chunksize=100; floor: the same
 first result of a new program; floor: the same with "spawn"
@@ -149,8 +153,6 @@ start_task with a list of 100,000 objects of the script; floor: a call of an exe
 start_task with a dict of 500,000 texts; floor: a call of an executor
 web: a result page, and the smallest page
 votes: a ballot from the page
-pools: create a pool; floor: the standard pool
-pools: the same without a fork; floor: the standard pool
 ref_all: one of 20 workers; floor: one call to each
 ref_all: one of 200 workers; floor: one call to each
 hall: the slowest page while 80 vote at once
@@ -167,6 +169,10 @@ count 100,000 ballots, all different: memory
 """.splitlines()
 
 
+def pool_costs(times):
+    return {line.name: dict.fromkeys(line.methods, times) for line in pools_table.LINES}
+
+
 @pytest.fixture
 def saved_run(tmp_path, monkeypatch) -> Path:
     """A run in which everything took 1.5 s. `manual.main` writes it to copies of the pages."""
@@ -181,8 +187,11 @@ def saved_run(tmp_path, monkeypatch) -> Path:
         figures[name] = {"slowest_ms": 1_500}
     figures |= {"changes": 2, "renewals": {"upgrade": {"program": {"slowest_ms": 1_500}}}}
     figures["application_time"] = dict.fromkeys(comparison.APPLICATIONS, 1.5)
+    for name in (*job_comparison.LINES, "rerun_time"):
+        figures[name] = dict.fromkeys(job_comparison.KILLED_QUEUES, 1.5)
     figures["costs"] = dict.fromkeys(LINES, Cost(1.5, 1, 1))
     figures["forks"] = dict.fromkeys(forks.LINES, [forks.Sample(1_500, 1_500, 1)] * 2)
+    figures["pool_costs"] = pool_costs({"standard": 1_500, "otp": 1_500})
     figures |= {"sizes": [10, 1_000], "recovery_seconds": {"Redis": [1.5, 1.5]}}
     figures["age_restarts"] = Aging("a restart", 10, 0, 0, 0, 1_500, 1_500)
     figures["mailroom_seconds"] = dict.fromkeys(CAPS, 1.5)
@@ -302,6 +311,35 @@ def test_a_pool_that_forks_has_targets_for_its_memory_or_its_cpu_time() -> None:
     assert met[:3] == [None, None, False]
     assert met[3:6] == [None, False, None]
     assert "13 MiB (1.30)" in forks.forks_table(pairs)
+
+
+def test_pools_compare_turn_by_turn_and_the_table_marks_the_winner() -> None:
+    times = pools.paired_ms({"standard": [1, 2, 9], "otp": [1.3, 2.6, 3], "loky": [0.5, 1, 9]})
+    costs = pool_costs(times)
+
+    met = {row.question: row.ok for row in pools_table.rows(costs)}
+    shown = cells(pools_table.pools_tables(costs))
+
+    assert shown["executor: eight items"] == ["2,000 ms", "1.30", "", "**0.50**", ""]
+    assert met["pool: eight items, spawn"] is False
+    assert met["pool: the same in each of 10 pools, fork"] is True
+    assert met["pool: the same in each of 10 pools, spawn"] is None
+
+
+def test_jobs_must_be_twice_as_fast_as_celery_and_a_lost_job_has_no_time() -> None:
+    values = {"otp": 3, "Huey": 2, "Celery": 2, "Dramatiq": 4}
+    figures = dict.fromkeys(job_comparison.LINES, values)
+    figures["rerun_time"] = {"otp": 0.04, "Huey": 1, "Celery": 5}
+    figures["rerun_lost"] = {"Huey": 1, "Dramatiq": 0, job_comparison.CELERY_DEFAULTS: 1}
+
+    met = [row.ok for row in job_comparison.job_rows(figures)]
+    speeds, kills = map(cells, job_comparison.job_tables(figures).split("\n\n"))
+
+    assert met[:3] == [True, False, False]
+    assert speeds["empty jobs, one submitter"] == ["3 /s", "2 /s", "2 /s", "**4 /s**"]
+    assert kills["otp"] == ["40 ms"]
+    assert kills["Huey"] == ["never: the job is lost"]
+    assert kills["Dramatiq"] == ["over 15 s, but the job is kept"]
 
 
 ORPHAN = """

@@ -105,7 +105,10 @@ def test_prometheus_reaches_all_nodes_of_the_guide() -> None:
     assert targets == [f"{place}-{number}" for place in places for number in range(1, 5)]
     node = yaml.safe_load((DEPLOY / "node.yaml").read_text())
     host, port = node["metrics"].split(":")
-    assert host == node["listen"].split(":")[0] == "0.0.0.0"
+    assert host == "127.0.0.1"  # they name unlisted votes, so the firewall comes first
+    assert (
+        f"metrics: 0.0.0.0:{port}" in (DEPLOY.parent / "docs/elections/maintenance.md").read_text()
+    )
     address = job["relabel_configs"][-1]["replacement"].replace("$1", node["name"])
     assert address == node["address"].replace("7400", port)
 

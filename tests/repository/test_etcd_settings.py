@@ -13,8 +13,8 @@ from otp.cluster.jobs import EARLIER_RUNS_MAX
 from otp.cluster.report import LINE_CHARS_MAX, LINES_MAX
 from otp.cluster.rule import RUNS_MAX
 from otp.cluster.turns import RENEW
-from otp.core.cluster import ACTIVE, NodeReport
-from otp.core.jobs import JobRecord, RunRecord
+from otp.core.views.cluster import ACTIVE, NodeReport
+from otp.core.views.jobs import JobRecord, RunRecord
 from otp.jobs.history import REASON_CHARS_MAX
 from otp.spec.tree import ClusterOptions
 

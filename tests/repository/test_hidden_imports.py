@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.pinned.late_imports import modules_in
-
 ROOT = Path(__file__).resolve().parents[2]
 NAME_IN_STRING = re.compile(r"""["']((?:otp|ballot)(?:\.\w+)+)(?:["':]|\.\{)""")
 IMPORT_BY_STRING = re.compile(
@@ -18,6 +16,14 @@ IMPORT_BY_STRING = re.compile(
     """,
     re.VERBOSE,
 )
+
+
+def modules_in(folder: Path) -> dict[str, Path]:
+    files = [*folder.glob("otp/**/*.py"), *folder.glob("ballot/**/*.py")]
+    return {
+        ".".join(file.relative_to(folder).with_suffix("").parts).removesuffix(".__init__"): file
+        for file in files
+    }
 
 
 @pytest.fixture(scope="module")

@@ -73,7 +73,7 @@ systemd-id128 new >/etc/machine-id
 
 # A later version, in an environment of its own.
 cp --recursive /srv/ballot /srv/ballot-new
-sed --in-place 's/^__version__ = .*/__version__ = "99.0.0"/' /srv/ballot-new/otp/__init__.py
+sed --in-place 's/^__version__ = .*/__version__ = "1.1.0"/' /srv/ballot-new/otp/__init__.py
 
 # The guides' installation runs here, where the host's CPU compiles the bytecode.
 printf '[global]\nno-index = yes\nfind-links = /srv/wheels\nquiet = 1\n' >/etc/pip.conf

@@ -47,8 +47,9 @@ children:
     singleton: true
 """
 """The lease is long, since emulation is slow."""
-NEXT_VERSION = "98.0.0"
-NEW_VERSION = "99.0.0"
+NEXT_VERSION = "1.0.0"
+NEW_VERSION = "1.1.0"
+"""Each is one release after the last, since `otp upgrade` goes no further."""
 NEW_BIN = "/srv/ballot-new/.venv/bin"
 """setup.sh has installed `NEW_VERSION` here."""
 

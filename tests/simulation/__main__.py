@@ -3,7 +3,7 @@
 Each seed draws the number of copies, whether they trim their logs, the distance between the data
 centres, and whether faults last. Elections have `--copies 5 --no-trim`. With `--user shards`, the
 log is a shard of durable actors, which trims unless it is told not to. With `--user sleepers`, it
-is an election that sleeps and wakes.
+is an election that sleeps and wakes. With `--user jobs`, it is a shard whose keys defer jobs.
 """
 
 from __future__ import annotations
@@ -13,13 +13,14 @@ import gc
 import sys
 from collections.abc import Callable
 
-from tests.simulation import runs, shard_runs, sleep_runs
+from tests.simulation import job_world, runs, shard_runs, sleep_runs
 from tests.simulation.world import CHANGING
 
 USERS: dict[str, Callable[..., runs.Result]] = {
     "elections": runs.run,
     "shards": shard_runs.run,
     "sleepers": sleep_runs.run,
+    "jobs": job_world.run,
 }
 
 

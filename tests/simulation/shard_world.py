@@ -15,8 +15,10 @@ from msgspec.structs import replace
 from otp.copies.log_copy import HostEffect
 from otp.copies.store import StoreError
 from otp.core.messages import Reason
+from otp.durable.answers import attempt_of
 from otp.durable.call_queue import CallQueue
 from otp.durable.cluster.writer_search import WriterSearch
+from otp.durable.durable import Durable
 from otp.durable.folder import GROUP_MESSAGES
 from otp.durable.front import PAUSE_SECONDS
 from otp.durable.requests import SettleFailed
@@ -69,6 +71,7 @@ class ShardHost(Host):
 
     world: ShardWorld
     copy: ShardCopy
+    durable: type[Durable] = Account
 
     def new_copy(self) -> ShardCopy:
         self._busy_until = 0.0
@@ -82,7 +85,7 @@ class ShardHost(Host):
             host=self,
             owner=self.name,
             error_messages=GROUP_MESSAGES,
-            methods=Runner(Account, GROUP, NoLimits()),
+            methods=Runner(self.durable, GROUP, NoLimits()),
             remember=REMEMBER_SECONDS,
             clock=self.clock,
             is_shared=self.world.shape.copies > 1 or self.world.shape.resizes,
@@ -174,7 +177,7 @@ class ShardHost(Host):
 
     def _call_later(self, later: Later) -> None:
         def ended(answer: Answer | None) -> None:
-            attempt = Attempt.of(answer.failure, key) if answer else Attempt(TimeoutError("none"))
+            attempt = attempt_of(answer.failure, key) if answer else Attempt(TimeoutError("none"))
             if later.to and attempt.error is None:
                 self.world.delivered[later.id] = later
             self.post(lambda: self._later_ended(later, attempt))

@@ -21,7 +21,6 @@ from typing import Any, cast
 from ballot import waking
 from ballot.actors.sleep_scheduler import SleepScheduler
 from ballot.cluster.dormant_elections import DormantElections
-from ballot.cluster.versions import LEVEL
 from ballot.requests import IsInJournal, MaySleep, Outcome
 from otp.copies.copy_requests import Changes, ClusterNodes
 from otp.copies.directory import Directory
@@ -134,7 +133,6 @@ class SleepManager:
         self.world, self.node = world, node
         self.directory = Directory(node, place=world.place, copies=5, quiet=0.0)
         self.sleepers = DormantElections(node, self.directory, 0.0)
-        self.sleepers.levels = dict.fromkeys(NODES, LEVEL)
 
     def may_sleep(self) -> tuple[str, ...] | None:
         return self.sleepers.may_sleep(KEY, self.world.now)

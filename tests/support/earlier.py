@@ -5,7 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.compat.releases import releases
+
 ROOT = Path(__file__).resolve().parents[2]
+PREVIOUS_RELEASE = releases()[-1]
+"""The only release whose running nodes and commands must work with today's."""
 
 
 def has_commit(commit: str) -> bool:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 import otp
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.client.start import launch
 from otp.testing import BreakableNode
 from otp.zygote import faults

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 import otp
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.core.codec import decode_envelope, encode
 from otp.core.protocol.frames import HELLO, MSGPACK, Envelope
 from otp.core.requests import ProcessInfo

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from ballot.election.counting.ranking import Pile, first_choices, letters
 from ballot.election.counting.result import Result, Round, empty_result
 from ballot.election.counting.ties import LotSeed, TieBreaker
+from ballot.election.counting.vacancies import Copies
 from ballot.election.messages import Choice, Contest, Definition
 
 ONE: Final = 10**9
@@ -36,7 +37,8 @@ def meek(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSee
     count = _MeekCount(definition.contest, piles, result.ballots - result.informal, lot_seed)
     count.run()
     ties = tuple(count.tie_breaker.ties)
-    return replace(result, winners=tuple(count.keep), rounds=tuple(count.rounds), ties=ties)
+    winners = count.copies.without([*count.keep])
+    return replace(result, winners=winners, rounds=tuple(count.rounds), ties=ties)
 
 
 class _MeekCount:
@@ -52,7 +54,8 @@ class _MeekCount:
     ) -> None:
         self.seats = contest.seats
         self.ballots = ballots
-        self.candidates = {letter: c for c, letter in letters(contest).items()}
+        self.letters = letters(contest)
+        self.copies = Copies(contest, self.letters)
         self.hopeful = list(piles)
         self.keep: dict[str, int] = {}
         """The keep factors of the elected candidates, in order of election."""
@@ -68,6 +71,11 @@ class _MeekCount:
     def _free(self) -> int:
         return self.seats - len(self.keep)
 
+    @property
+    def _has_option(self) -> bool:
+        """Whether a hopeful option could still win several seats: see `vacancies`."""
+        return any(c in self.copies for c in self.hopeful)
+
     def run(self) -> None:
         """Counts round by round until all seats are filled, or nobody is left."""
         while True:
@@ -80,7 +88,11 @@ class _MeekCount:
             for c in eliminated:
                 self.hopeful.remove(c)
                 del self.votes[c]
-            if len(self.hopeful) <= self._free:
+            for c in elected:
+                if c in self.copies and self._free:
+                    self._add_copy(c)
+            is_settled = not (elected or eliminated) or not self._has_option
+            if len(self.hopeful) <= self._free and is_settled:
                 elected += self._elect(self.hopeful)
             self.rounds.append(replace(round_, elected=elected, eliminated=tuple(eliminated)))
             if not self._free or not self.hopeful:
@@ -91,7 +103,8 @@ class _MeekCount:
         """Passes on surpluses (B.2). Returns who reaches the quota, and who is eliminated."""
         paths = {path: sum(pile.values()) for path, pile in self.piles.items()}
         self._distribute(paths)
-        if not any(self.votes.values()) or len(self.hopeful) <= self._free:
+        all_fit = len(self.hopeful) <= self._free
+        if not any(self.votes.values()) or (all_fit and not self._has_option):
             return [], []
         for _ in range(1, ITERATIONS_MAX):
             surplus = self._surplus()
@@ -103,7 +116,7 @@ class _MeekCount:
                 break
         if reached := self._reached():
             return reached, []
-        return [], [self._lowest()]
+        return [], [] if all_fit else [self._lowest()]
 
     def _distribute(self, paths: Mapping[tuple[str, ...], int]) -> None:
         """Counts all votes anew (B.2.a), and sets the quota (B.2.b)."""
@@ -144,16 +157,26 @@ class _MeekCount:
         self.hopeful = [c for c in self.hopeful if c not in self.keep]
         return elected
 
+    def _add_copy(self, option: str) -> None:
+        """Lets a fresh copy of an elected option stand, as the next choice of all who ranked it."""
+        copy = self.copies.add(option)
+        for path, pile in self.piles.items():
+            if path:
+                self.piles[path] = self.copies.ranked(pile, path[-1], option, copy)
+        self.hopeful.append(copy)
+        self.votes[copy] = 0
+
     def _extend_paths(self, decided: set[str]) -> None:
         """Leads the ballots of candidates who are no longer hopeful to their next hopeful one."""
-        passed = "".join(letter for letter, c in self.candidates.items() if c not in self.hopeful)
+        candidates = {letter: c for c, letter in self.letters.items()}
+        passed = "".join(letter for letter, c in candidates.items() if c not in self.hopeful)
         moving = {path: pile for path, pile in self.piles.items() if path and path[-1] in decided}
         for path in moving:
             del self.piles[path]
         for path, pile in moving.items():
             for order, n in pile.items():
                 end = len(order) - len(order.lstrip(passed)) + 1
-                visited = (*path, *(self.candidates[letter] for letter in order[:end]))
+                visited = (*path, *(candidates[letter] for letter in order[:end]))
                 there = self.piles.setdefault(tuple(c for c in visited if c in self.votes), {})
                 there[order[end:]] = there.get(order[end:], 0) + n
 

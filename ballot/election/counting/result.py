@@ -157,6 +157,9 @@ class Result(msgspec.Struct, frozen=True):
     quorum_check: Literal["reached", "missed", "unknown"] | msgspec.UnsetType = msgspec.UNSET
     """Only with the rule `min_turnout`. Nobody is elected unless it is "reached". "unknown": the
     rule needs the number of people who may vote."""
+    vacant: Number | msgspec.UnsetType = msgspec.UNSET
+    """Only with the rule `vacant_seats`: the seats that nobody has won, without `undecided` ones.
+    An option among the `winners` is listed once, however many seats it leaves vacant."""
 
 
 def empty_result(definition: Definition, categories: Mapping[str, int]) -> Result:

@@ -17,8 +17,9 @@ import msgspec
 from ballot.election.counting.ranking import preferences
 from ballot.election.counting.result import Result, Tie, empty_result
 from ballot.election.counting.ties import LotSeed, draw_lots
+from ballot.election.counting.vacancies import CANNOT_WIN, beaten
 from ballot.election.messages import UNKNOWN_CANDIDATE, Choice, Contest, Definition
-from ballot.election.phrases import Notes, Phrase, later
+from ballot.election.phrases import Notes, Phrase
 from ballot.election.quorum import ratio, unchecked
 
 Pairwise: TypeAlias = dict[str, dict[str, int]]
@@ -44,6 +45,10 @@ def schulze(definition: Definition, ballots: Mapping[Choice, int], lot_seed: Lot
     if not categories["votes"]:
         return msgspec.structs.replace(result, pairwise=pairwise)
     dropped, notes = _dropped(contest, pairwise)
+    for id, note in beaten(definition, lambda a, b: pairwise[a][b]).items():
+        if id not in dropped:
+            dropped.append(id)
+            notes.append(note)
     if contest.rules.unranked == "not-compared":
         notes.append(UNRANKED["not-compared"])
     remaining = [c for c in pairwise if c not in dropped]
@@ -130,10 +135,9 @@ def _dropped(contest: Contest, pairwise: Pairwise) -> tuple[list[str], list[str]
         if c == default or (over >= quorum and over > under and over * against >= under * needed):
             continue
         dropped.append(c)
-        note = later(
-            "{name} cannot win: {over} ballots prefer {name} to {rival}, {under} the reverse."
+        notes.append(
+            Phrase(CANNOT_WIN, name=names[c], rival=names[default], over=over, under=under)
         )
-        notes.append(Phrase(note, name=names[c], rival=names[default], over=over, under=under))
     return dropped, notes
 
 

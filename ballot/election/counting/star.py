@@ -31,8 +31,10 @@ from ballot.election.counting.result import (
     TieOutcome,
     TieRuleUsed,
     empty_result,
+    with_notes,
 )
 from ballot.election.counting.ties import LotSeed, draw_lots
+from ballot.election.counting.vacancies import beaten
 from ballot.election.messages import SCORE_MAX, Choice, Definition
 from ballot.election.scores import Scores, choice_to_scores
 
@@ -64,9 +66,11 @@ def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSee
     by_match_ups = definition.contest.rules.finalist_ties == "match-ups"
     winners: list[str] = []
     rounds: list[Round] = []
-    while len(winners) < definition.contest.seats and any(totals.values()):
+    rejected = beaten(definition, lambda a, b: count.preferences((a, b))[a])
+    standing = [c for c in totals if c not in rejected]
+    while len(winners) < definition.contest.seats and any(totals[c] for c in standing):
         count.round = len(rounds) + 1
-        finalists = count.finalists(list(totals), by_match_ups=by_match_ups)
+        finalists = count.finalists(standing, by_match_ups=by_match_ups)
         out = sorted((c for c in totals if c not in finalists), key=lambda c: totals[c])
         preferred = count.preferences(finalists)
         winner = count.winner(finalists)
@@ -74,7 +78,10 @@ def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSee
         rounds.append(Round(count.round, {**totals}, result.blank, eliminated=tuple(out)))
         rounds.append(Round(count.round + 1, {**preferred}, same, elected=(winner,)))
         winners.append(winner)
+        standing.remove(winner)
         del totals[winner]
+    if rejected:
+        result = with_notes(result, *rejected.values())
     return msgspec.structs.replace(
         result, winners=tuple(winners), rounds=tuple(rounds), ties=tuple(count.ties)
     )

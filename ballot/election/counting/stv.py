@@ -34,6 +34,7 @@ from ballot.election.counting.ranking import (
 )
 from ballot.election.counting.result import Result, Round, Transfer, empty_result
 from ballot.election.counting.ties import LotSeed, TieBreaker
+from ballot.election.counting.vacancies import Copies
 from ballot.election.messages import Choice, Contest, Definition
 
 SCOTTISH = "stv-scottish-wigm"
@@ -50,7 +51,7 @@ def stv(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSeed
     count.run()
     return msgspec.structs.replace(
         empty_result(definition, categories),
-        winners=tuple(count.winners),
+        winners=count.copies.without(count.winners),
         rounds=tuple(count.rounds),
         ties=tuple(count.tie_breaker.ties),
         quota=count.quota,
@@ -73,6 +74,7 @@ class _StvCount:
         )
         self.continuing = list(piles)
         self.letters = letters(contest)
+        self.copies = Copies(contest, self.letters)
         self.piles = {c: {Decimal(1): pile} for c, pile in piles.items()}
         self.votes = {c: Decimal(sum(pile.values())) for c, pile in piles.items()}
         self.quota = int(sum(self.votes.values())) // (contest.seats + 1) + 1
@@ -90,6 +92,9 @@ class _StvCount:
             return
         while True:
             elected = self._elect(self._reached())
+            for c in elected:
+                if c in self.copies and len(self.winners) < self.contest.seats:
+                    self._add_copy(c)
             if self._last_seats():
                 break
             self._next_round(elected)
@@ -126,19 +131,30 @@ class _StvCount:
         elected = tuple(sorted(eligible, key=lambda c: -self.votes[c]))
         self.continuing = [c for c in self.continuing if c not in elected]
         self.winners += elected
-        self.pending += elected
+        # In Scotland, only who exceeds the quota has a surplus.
+        self.pending += [c for c in elected if not self.scottish or self.votes[c] > self.quota]
         return elected
+
+    def _add_copy(self, option: str) -> None:
+        """Lets a fresh copy of an elected option stand, as the next choice of all who ranked it."""
+        copy = self.copies.add(option)
+        for holder, piles in self.piles.items():
+            for value, pile in piles.items():
+                piles[value] = self.copies.ranked(pile, holder, option, copy)
+        self.continuing.append(copy)
+        self.piles[copy] = {}
+        self.votes[copy] = Decimal()
 
     def _last_seats(self) -> bool:
         """Returns whether no transfer is needed: everybody who is left wins, or nobody does."""
         free = self.contest.seats - len(self.winners)
+        if free and self.pending and any(c in self.copies for c in self.continuing):
+            return False  # a surplus may give that option several more quotas
         return free == 0 or (len(self.continuing) <= free and not self._undeclared())
 
     def _next_round(self, elected: tuple[str, ...]) -> None:
         """Records this round, and moves a surplus or the ballots of eliminated candidates."""
         self._add_round(elected)
-        if self.scottish:  # only who exceeds the quota has a surplus
-            self.pending = [c for c in self.pending if self.votes[c] > self.quota]
         eliminated: tuple[str, ...] = ()
         if self.pending:
             transfers = self._move_surpluses()

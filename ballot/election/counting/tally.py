@@ -37,6 +37,7 @@ from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import DrawHook, HookedSeed, LotSeed, draw_lots, with_decision
 from ballot.election.counting.turnout import with_turnout
+from ballot.election.counting.vacancies import vacancy_options, with_vacancies
 from ballot.election.phrases import Phrase, later
 from ballot.election.quorum import with_known_quorum
 
@@ -126,7 +127,7 @@ def count(
     if inputs.totals:
         text = later("Paper ballots entered as totals, excluding blank and invalid ones: {number}.")
         result = with_notes(result, Phrase(text, number=inputs.totals.ballots))
-    return with_decision(result, inputs.decisions)
+    return with_vacancies(definition.contest, with_decision(result, inputs.decisions))
 
 
 def _without(ballots: Ballots, changes: m.CandidateChanges) -> Ballots:
@@ -166,8 +167,8 @@ def _count(
     all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
     if result.method == "motion":
         result = with_verdict(definition.contest, result, inputs.eligible, all_votes)
-    elif min_turnout := definition.contest.rules.min_turnout:
-        result = with_turnout(result, min_turnout, inputs.eligible, all_votes)
+    elif definition.contest.rules.min_turnout:
+        result = with_turnout(definition.contest, result, inputs.eligible, all_votes)
     if known_quorum is definition:
         return result
     own_hash = m.definition_hash(definition).hex()
@@ -247,7 +248,8 @@ def _fill_seats(
     contest: m.Contest, tally: Mapping[str, int], lot_seed: LotSeed
 ) -> tuple[tuple[str, ...], tuple[Tie, ...]]:
     """Returns the winners, and a tie if candidates with equal votes compete for the last seats."""
-    ranking = sorted((c for c in tally if tally[c]), key=lambda c: -tally[c])
+    needed = max([1, *(tally[option] for option in vacancy_options(contest))])
+    ranking = sorted((c for c in tally if tally[c] >= needed), key=lambda c: -tally[c])
     if len(ranking) <= contest.seats:
         return tuple(ranking), ()
     last = tally[ranking[contest.seats - 1]]

@@ -83,7 +83,8 @@ class TieBreaker:
         self.ties: list[Tie] = []
         self._rule, self._seed = rule, seed
         self._places: dict[str, int] = {}
-        """The order of the candidates by all rounds that were read: 0 is the worst."""
+        """The order of the candidates by all rounds that were read: 0 is the worst. The copy of
+        an option that joined later is below them all."""
         self._rounds_read = 0
 
     def choose(self, tally: Mapping[str, Votes], outcome: TieOutcome, past: Sequence[Round]) -> str:
@@ -111,10 +112,10 @@ class TieBreaker:
         Each round is read once: else a count with 1,000 candidates would need a minute.
         """
         for round_ in earlier[self._rounds_read :]:
-            keys = {c: (votes, self._places.get(c, 0)) for c, votes in round_.tally.items()}
+            keys = {c: (votes, self._places.get(c, -1)) for c, votes in round_.tally.items()}
             order = {key: place for place, key in enumerate(sorted({*keys.values()}))}
             self._places = {c: order[key] for c, key in keys.items()}
         self._rounds_read = len(earlier)
-        places = [self._places.get(c, 0) for c in tied]
+        places = [self._places.get(c, -1) for c in tied]
         wanted = min(places) if outcome == "eliminated" else max(places)
         return [c for c, place in zip(tied, places, strict=True) if place == wanted]

@@ -3,8 +3,6 @@
 vote.zip holds such an export for each question of a vote.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -17,14 +15,7 @@ from msgspec.structs import replace
 
 from ballot.files.dataset import Dataset
 from ballot.files.export.folder import MEMBERS, load
-from ballot.files.reading import (
-    BLOCK_BYTES,
-    FILE_BYTES_MAX,
-    RATIO_FREE_BYTES,
-    RATIO_MAX,
-    FileError,
-    first_bytes,
-)
+from ballot.files.reading import BLOCK_BYTES, ZIPS, FileError, first_bytes, unpacked_bytes_max
 from ballot.i18n.numbers import listing
 
 BALLOTS = "ballots.jsonl"
@@ -39,7 +30,6 @@ VOTE_FORMAT = "ballot-vote-export/1"
 EXPORTS = tuple(f"{number}.zip" for number in range(1, 101))
 """The names of the exports in a vote.zip. Officers can create half as many questions."""
 
-_ZIP_START = b"PK\x03\x04"
 _FIRST_NAME = slice(30, 100)
 """The bytes of a zip file that begin with the name of its first file."""
 
@@ -106,14 +96,13 @@ def _unpack(file: Path, folder: Path, advice: str, or_vote: bool) -> None:
     if not file.is_file():
         raise FileError(file, None, "is a pipe or a device; save the download as a file")
     try:
-        size_max = min(FILE_BYTES_MAX, max(RATIO_FREE_BYTES, file.stat().st_size * RATIO_MAX))
+        size_max = unpacked_bytes_max(file.stat().st_size)
         with ZipFile(file) as zip:
             names = zip.namelist()
             if VOTE in names or (names and {*names} <= {*EXPORTS}):
                 if extra := {*names} - {VOTE, *EXPORTS}:
-                    raise FileError(
-                        file, None, f"has an extra file, {min(extra)!r}; download it again"
-                    )
+                    problem = f"has an extra file, {min(extra)!r}; download it again"
+                    raise FileError(file, None, problem)
                 if VOTE not in names or not names[1:]:
                     lacking = EXPORTS[0] if VOTE in names else VOTE
                     raise FileError(file, None, f"lacks {lacking}; download it again")
@@ -148,5 +137,5 @@ def _check_complete(file: Path, names: list[str]) -> None:
     """
     with file.open("rb") as stream:
         start = stream.read(_FIRST_NAME.stop)
-    if start.startswith(_ZIP_START) and not _begins_with(start, names):
+    if start.startswith(ZIPS[0]) and not _begins_with(start, names):
         raise FileError(file, None, "is incomplete; download it again")

@@ -1,9 +1,7 @@
 """Reads and writes ballots.jsonl: a ballot in each line, and the number of identical ones."""
 
-from __future__ import annotations
-
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -38,6 +36,9 @@ class BallotLine(msgspec.Struct, gc=False, omit_defaults=True):
     x: str | None = None
 
 
+_decode = msgspec.json.Decoder(BallotLine).decode
+
+
 class RankedLine(msgspec.Struct, gc=False, forbid_unknown_fields=True):
     """A line with a ranked ballot. Its marks are decoded only once for all equal ballots."""
 
@@ -46,95 +47,81 @@ class RankedLine(msgspec.Struct, gc=False, forbid_unknown_fields=True):
     p: str | None = None
 
 
-class BallotLines:
-    """The ballots of a file, added up. Each different choice is checked only once."""
+def read_groups(
+    file: Path, contest: Contest, *, by_precinct: bool, notes: list[str] | None = None
+) -> tuple[BallotGroup, ...]:
+    """Returns all groups of equal ballots, in the order of the file. Raises FileError."""
+    kind = KIND_OF_METHOD[contest.method]
+    example = LINE_EXAMPLE[kind]
+    keeps_precincts = by_precinct or kind != "r"
+    decode_ranked = msgspec.json.Decoder(RankedLine).decode
+    problems = Problems(file)
+    numbers: dict[Choice, int] = {}  # a number is faster to hash than a choice
+    rankings: dict[bytes, int] = {}  # the same numbers, by the marks as they are in the file
+    precincts: set[str | None] = set()
+    groups: dict[tuple[int, str | None], int] = {}
 
-    def __init__(
-        self, file: Path, contest: Contest, *, by_precinct: bool, notes: list[str] | None = None
-    ) -> None:
-        self._file, self._contest, self._by_precinct = file, contest, by_precinct
-        self._notes, self._problems = notes, Problems(file)
-        self._example = LINE_EXAMPLE[KIND_OF_METHOD[contest.method]]
-        self._decoder = msgspec.json.Decoder(BallotLine)
-        self._choices: dict[Choice, int] = {}
-        self._raw: dict[bytes, int] = {}
-        """The number of a choice by its marks as they are in the file."""
-        self._precincts: set[str | None] = {None}
-        self._groups: dict[tuple[int, str | None], int] = {}
-
-    def read(self) -> tuple[BallotGroup, ...]:
-        """Returns all groups of equal ballots, in the order of the file. Raises FileError."""
-        ranked = msgspec.json.Decoder(RankedLine)
-        for first, block in read_blocks(self._file, self._example, self._notes):
+    line: RankedLine | BallotLine
+    for first, block in read_blocks(file, example, notes):
+        for line_number, text in enumerate(block.split(b"\n"), start=first):
             try:
-                lines = ranked.decode_lines(block)
-            except DECODE_ERRORS:  # an error, or other ballots
-                self._add_any(first, block)
-            else:
-                self._add_ranked(first, block, lines)
-        self._problems.check()
-        choices = list(self._choices)
-        return tuple(BallotGroup(choices[i], p, n) for (i, p), n in self._groups.items())
+                line = decode_ranked(text)
+                marks = bytes(line.r)
+            except DECODE_ERRORS:  # an error, an empty line, or another kind of ballot
+                marks = b""
 
-    def _add_ranked(self, first: int, block: bytes, lines: Sequence[RankedLine]) -> None:
-        """Adds a block with ranked ballots only: this is the fast way."""
-        known, precincts, groups = self._raw, self._precincts, self._groups
-        by_precinct = self._by_precinct
-        texts: list[tuple[int, bytes]] = []
-        for i, line in enumerate(lines):
-            marks, precinct = bytes(line.r), line.p
-            if marks not in known or line.n < 1 or precinct not in precincts:
-                texts = texts or _numbered(first, block)
-                if (checked := self._checked(*texts[i])) is None:
+            number = rankings.get(marks)
+            if number is None or line.n < 1 or line.p not in precincts:
+                if not text.strip():
                     continue
-                known[marks], _ = checked
-            group = known[marks], precinct if by_precinct else None
+                try:
+                    line, choice = _checked(text, contest, numbers)
+                except ValueError as error:
+                    problems.add(line_number, f"{error}; expected {example}")
+                    continue
+                number = numbers.setdefault(choice, len(numbers))
+                precincts.add(line.p)
+                if marks:
+                    rankings[marks] = number
+
+            group = number, line.p if keeps_precincts else None
             groups[group] = groups.get(group, 0) + line.n
 
-    def _add_any(self, first: int, block: bytes) -> None:
-        for number, text in _numbered(first, block):
-            if (checked := self._checked(number, text)) is None:
-                continue
-            choice, line = checked
-            group = choice, line.p
-            self._groups[group] = self._groups.get(group, 0) + line.n
+    problems.check()
+    choices = list(numbers)
+    return tuple(BallotGroup(choices[i], p, n) for (i, p), n in groups.items())
 
-    def _checked(self, number: int, text: bytes) -> tuple[int, BallotLine] | None:
-        """Returns the number of the choice in a line, and the line; None if it is wrong."""
-        try:
-            line = self._decoder.decode(text)
-            choice = self._choice(line)
-            if choice not in self._choices:
-                if invalid := choice_problem(self._contest, choice):
-                    raise ValueError(invalid[1])
-                self._choices[choice] = len(self._choices)
-            if line.n < 1:
-                raise ValueError(f"n is {line.n}; it must be at least 1")
-            if line.p is not None and (problem := name_problem("precinct p", line.p)):
-                raise ValueError(problem)
-        except DECODE_ERRORS as error:
-            self._problems.add(number, f"not a ballot: {error}; expected {self._example}")
-            return None
-        except ValueError as error:
-            self._problems.add(number, f"{error}; expected {self._example}")
-            return None
-        self._precincts.add(line.p)
-        return self._choices[choice], line
 
-    def _choice(self, line: BallotLine) -> Choice:
-        """Returns the marks of a line. Raises ValueError."""
-        if sum(marks is not None for marks in (line.r, line.a, line.v, line.s, line.x)) != 1:
-            raise ValueError("a ballot must have exactly one of r, a, v, s and x")
-        if line.r is not None:
-            return Choice("r", line.r)
-        if line.x is not None:
-            return Choice("x", ((line.x,),))
-        if line.s is not None:
-            return scores_to_choice(line.s, self._contest)
-        chosen = line.a if line.a is not None else line.v or ()
-        if len(chosen) > self._contest.choices_limit:  # possible on paper, and never tallied
-            return OVERVOTED
-        return Choice("v" if line.a is None else "a", (chosen,))
+def _checked(text: bytes, contest: Contest, valid: Container[Choice]) -> tuple[BallotLine, Choice]:
+    """Returns a line and its choice, which is checked unless it is `valid`. Raises ValueError."""
+    try:
+        line = _decode(text)
+    except DECODE_ERRORS as error:
+        raise ValueError(f"not a ballot: {error}") from None
+    choice = _choice(line, contest)
+    if choice not in valid and (invalid := choice_problem(contest, choice)):
+        raise ValueError(invalid[1])
+    if line.n < 1:
+        raise ValueError(f"n is {line.n}; it must be at least 1")
+    if line.p is not None and (problem := name_problem("precinct p", line.p)):
+        raise ValueError(problem)
+    return line, choice
+
+
+def _choice(line: BallotLine, contest: Contest) -> Choice:
+    """Returns the marks of a line. Raises ValueError."""
+    if sum(marks is not None for marks in (line.r, line.a, line.v, line.s, line.x)) != 1:
+        raise ValueError("a ballot must have exactly one of r, a, v, s and x")
+    if line.r is not None:
+        return Choice("r", line.r)
+    if line.x is not None:
+        return Choice("x", ((line.x,),))
+    if line.s is not None:
+        return scores_to_choice(line.s, contest)
+    chosen = line.a if line.a is not None else line.v or ()
+    if len(chosen) > contest.choices_limit:  # possible on paper, and never tallied
+        return OVERVOTED
+    return Choice("v" if line.a is None else "a", (chosen,))
 
 
 def ballot_lines(contest: Contest, ballots: Mapping[Choice, int]) -> Iterator[BallotLine]:
@@ -167,9 +154,3 @@ def without_order(choice: Choice, contest: Contest) -> Choice:
     while choice.kind == "r" and cells and not cells[-1]:
         cells.pop()
     return Choice(choice.kind, tuple(cells))
-
-
-def _numbered(first: int, block: bytes) -> list[tuple[int, bytes]]:
-    """Returns the lines of a block that are not empty, each with its number."""
-    lines = enumerate(block.split(b"\n"), start=first)
-    return [(number, text) for number, text in lines if text.strip()]

@@ -1,14 +1,12 @@
 """Reads and writes an election in a directory.
 
-    election.json           candidates and rules (format ballot-election/1 to 5: see `_format`)
+    election.json           candidates and rules (format ballot-election/1 to 6: see `_format`)
     ballots.jsonl[.gz]      one JSON object per line: a ballot, and the number of identical ones
     members.jsonl           by share: the same with numbers of members, since the other has votes
     result.json             optional: the expected result
 
 Errors name the file and, for a malformed line, its number.
 """
-
-from __future__ import annotations
 
 import json
 from pathlib import Path
@@ -21,6 +19,7 @@ from ballot.election import majorities
 from ballot.election import messages as m
 from ballot.election.candidates import changes_problem
 from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
+from ballot.election.edition import CURRENT, with_vacancy_rule
 from ballot.election.opening import only_holder
 from ballot.election.paper_totals import totals_problem
 from ballot.election.validation import (
@@ -35,15 +34,12 @@ from ballot.election.validation import (
 )
 from ballot.files.dataset import Dataset, added_up
 from ballot.files.expected import ExpectedResult
-from ballot.files.export.ballot_lines import BallotLines, ballot_lines
+from ballot.files.export.ballot_lines import ballot_lines, read_groups
 from ballot.files.reading import FileError, read_text
 from ballot.i18n.numbers import count
+lazy from otp.core.system.files import PUBLIC, make_folder, sync_name, write_file
 
-FORMAT = "ballot-election/1"
-FORMAT_2 = "ballot-election/2"
-FORMAT_3 = "ballot-election/3"
-FORMAT_4 = "ballot-election/4"
-FORMAT_5 = "ballot-election/5"
+FORMATS = {f"ballot-election/{number}": number for number in range(1, 7)}
 MEMBERS = "members.jsonl"
 
 SAMPLE = Path(__file__).parents[2] / "sample"
@@ -102,6 +98,7 @@ class _Election(CountInputs, frozen=True, kw_only=True):
     title: str
     contest: _Contest
     ballots: _Ballots
+    edition: Any = None  # earlier formats ignore it, whatever its value
     codes: _WithCodes | msgspec.UnsetType = msgspec.UNSET
     shares: _Shares | msgspec.UnsetType = msgspec.UNSET  # type: ignore[assignment]
 
@@ -121,9 +118,8 @@ def load(
     """
     directory = Path(directory)
     if not directory.is_dir():
-        raise FileError(
-            directory, None, "not a directory; choose one that contains an election.json"
-        )
+        problem = "not a directory; choose one that contains an election.json"
+        raise FileError(directory, None, problem)
     file = directory / "election.json"
     notes: list[str] = []
     election = _read_json(file, _Election, notes)
@@ -146,8 +142,7 @@ def load(
         raise FileError(file, None, problem)
     if not ballot_file.is_file():
         raise FileError(ballot_file, None, "file not found, but election.json refers to it")
-    lines = BallotLines(ballot_file, definition.contest, by_precinct=by_precinct, notes=notes)
-    groups = lines.read()
+    groups = read_groups(ballot_file, definition.contest, by_precinct=by_precinct, notes=notes)
     total = sum(group.n for group in groups)
     if total != election.ballots.count:
         ballots = count(total, "ballot")
@@ -174,6 +169,7 @@ def load(
         inputs=_inputs(directory, election, definition.contest),
         expected=_read_json(result, ExpectedResult) if result.exists() else None,
         notes=tuple(notes),
+        has_own_rules=True,
     )
 
 
@@ -190,21 +186,15 @@ def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountIn
         return CountInputs(**inputs, shares=None)
     file = directory / MEMBERS
     if not file.is_file():
-        raise FileError(
-            file,
-            None,
-            "file not found, but it is needed because members have different numbers of votes",
-        )
-    members = added_up(BallotLines(file, contest, by_precinct=False).read())
+        problem = "file not found, but it is needed because members have different numbers of votes"
+        raise FileError(file, None, problem)
+    members = added_up(read_groups(file, contest, by_precinct=False))
     shares = Shares(members, election.shares.votes, bytes.fromhex(election.shares.salt))
     return CountInputs(**inputs, shares=shares)
 
 
 def save(data: Dataset) -> None:
     """Writes an election to its path, a new directory that `load` can read. Raises OSError."""
-    # Imported late, so that `ballot count` starts without otp.
-    from otp.core.system.files import PUBLIC, make_folder, sync_name, write_file
-
     make_folder(data.path.parent, mode=0o777, parents_mode=0o777)
     data.path.mkdir()
     sync_name(data.path)
@@ -223,7 +213,7 @@ def encoded(data: Dataset) -> dict[str, bytes]:
     file = _Ballots("ballots.jsonl", KIND_NAMES[KIND_OF_METHOD[contest.method]], data.count)
     definition, inputs = data.definition, data.inputs
     election: dict[str, Any] = {
-        "format": _format(data),
+        "format": f"ballot-election/{_format(data)}",
         "id": data.id,
         "title": definition.title,
         "contest": _Contest(**fields),
@@ -231,6 +221,8 @@ def encoded(data: Dataset) -> dict[str, bytes]:
         "eligible": inputs.eligible,
         "lot": inputs.lot,
     }
+    if definition.edition:
+        election["edition"] = definition.edition
     if definition.has_codes:
         election["codes"] = _WithCodes(
             *(getattr(definition, name) for name in _WithCodes.__struct_fields__)
@@ -245,21 +237,23 @@ def encoded(data: Dataset) -> dict[str, bytes]:
     return {**files, "election.json": text + b"\n"}
 
 
-def _format(data: Dataset) -> str:
+def _format(data: Dataset) -> int:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
+    if data.definition.edition:
+        return 6
     if has_statute_rules(data.definition.contest):
-        return FORMAT_5
-    # Even if unused, these fields are in the signed hash. Version 0.3.0 would drop them, and report
-    # an honest export as altered.
+        return 5
+    # Even if unused, these fields are in the signed hash. A reader of format 3 would drop them, and
+    # report an honest export as altered.
     if data.definition.small_box or data.definition.long_about or data.definition.paper_totals:
-        return FORMAT_4
+        return 4
     if data.definition.contest.rules.casting_vote:
-        return FORMAT_3
+        return 3
     by_officers = data.definition.contest.rules.tie == "officers"
     secret_on_paper = data.inputs.slips and data.definition.secrecy == "secret"
     has_more = replace(data.inputs, eligible=None, lot="", slips=0) != NO_INPUTS
     is_new = by_officers or secret_on_paper or has_more or only_holder(data.definition)
-    return FORMAT_2 if is_new else FORMAT
+    return 2 if is_new else 1
 
 
 # --- election.json and result.json -------------------------------------------------------------
@@ -298,8 +292,9 @@ def _change_method(contest: _Contest, method: str) -> None:
 
 def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[str, ...]]:
     """Returns the definition for CreateElection, and notes on ignored rules."""
-    if election.format not in (FORMAT, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5):
-        raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
+    format = FORMATS.get(election.format)
+    if format is None:
+        raise FileError(file, None, f"format is {election.format!r}, not 'ballot-election/1'")
     read = election.contest
     if read.method not in KIND_OF_METHOD:
         known = ", ".join(KIND_OF_METHOD)
@@ -311,7 +306,7 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     if election.ballots.kind != need:
         problem = f"ballots.kind is {election.ballots.kind!r}, but {read.method} requires {need!r}"
         raise FileError(file, None, problem)
-    rules, notes = _rules(file, read, election.format)
+    rules, notes = _rules(file, read, format)
     most = read.max_choices  # null means no limit; a missing limit is that of the method
     most = (len(read.candidates) or 1) if most is None else most or None
     fields = msgspec.structs.asdict(read)
@@ -324,6 +319,11 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
         more["secrecy"] = "secret" if election.codes.holders else "named"
         more["roll"] = "shares" if election.shares else "codes"
         definition = replace(definition, **more)
+    if format == 6:
+        if election.edition != CURRENT:
+            problem = f"edition is {election.edition!r}, but {election.format} needs {CURRENT}"
+            raise FileError(file, None, problem)
+        definition = replace(definition, edition=CURRENT, contest=with_vacancy_rule(contest))
     if reason := name_problem("id", election.id) or definition_problem(definition):
         raise FileError(file, None, f"contest: {reason}")
     if election.changes != m.UNCHANGED and (
@@ -338,10 +338,13 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     return definition, notes
 
 
-def _rule_names(contest: _Contest, format: str) -> set[str]:
+def _rule_names(contest: _Contest, format: int) -> set[str]:
     """Returns the rules that can apply. All others are ignored, with a note."""
     names = set(m.Rules.__struct_fields__)
-    if format == FORMAT_5:
+    if format == 6:
+        return names
+    names.remove("vacant_seats")
+    if format == 5:
         return names
 
     # Earlier formats allowed any value for these two, and such a file must still open.
@@ -354,7 +357,7 @@ def _rule_names(contest: _Contest, format: str) -> set[str]:
     return names
 
 
-def _rules(file: Path, contest: _Contest, format: str) -> tuple[m.Rules, tuple[str, ...]]:
+def _rules(file: Path, contest: _Contest, format: int) -> tuple[m.Rules, tuple[str, ...]]:
     """Returns the rules. A rule without a value (null) is the default one.
 
     `save` always writes the rule `tie`. So rules with `tie` are those of an election that exists,

@@ -5,8 +5,6 @@
 Like `voters.jsonl`, it has no envelopes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 
@@ -53,7 +51,7 @@ class OpeningProof(msgspec.Struct, frozen=True):
 
     @property
     def names_ballots(self) -> bool:
-        """Whether each report says which ballots it is about. Those of older sites do not."""
+        """Whether each report says which ballots it is about. In older exports, they do not."""
         return all(each.report.ballots is not UNSET for each in self.reports)
 
 

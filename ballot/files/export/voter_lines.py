@@ -5,9 +5,7 @@ everybody can check that no ballot was added or exchanged. It has no envelopes: 
 them in 30 years.
 """
 
-from __future__ import annotations
-
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -76,6 +74,6 @@ def encode_voters(lines: Sequence[VoterLine]) -> bytes:
     return msgspec.json.Encoder().encode_lines(lines)
 
 
-def decode_voters(content: bytes) -> Iterator[VoterLine]:
-    """Yields the lines of the file. Raises msgspec.DecodeError."""
-    yield from msgspec.json.Decoder(VoterLine).decode_lines(content)
+def decode_voters(content: bytes) -> list[VoterLine]:
+    """Returns the lines of the file. Raises msgspec.DecodeError."""
+    return msgspec.json.Decoder(VoterLine).decode_lines(content)

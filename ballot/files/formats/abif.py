@@ -6,8 +6,6 @@
 12: ann/5>ben/3                     with scores
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path
@@ -42,9 +40,11 @@ def load_abif(file: Path, notes: list[str]) -> RankedFile:
         elif line.strip(" \t,;") and not line.lstrip().startswith("#"):
             lines[line] = n
     best_score, declared = 0, bool(names)
+    has_commas = False
     for line in lines:
         with contextlib.suppress(ValueError):  # an error that comes again below
             ballots = _ballots(line)
+            has_commas |= "," in line and any(cell[1:] for cell in ballots.ranks)
             best_score = max(best_score, *(ballots.scores or {"": 0}).values())
             for key in (key for cell in ballots.ranks for key in cell if key not in names):
                 names[key] = key
@@ -55,8 +55,15 @@ def load_abif(file: Path, notes: list[str]) -> RankedFile:
     if best_score:
         given_best = fields.get("max_rating", "")
         best_score = max(best_score, int(given_best) if given_best.isdecimal() else SCORE_MAX)
-    title = fields.get("title", "")
-    return RankedFile(names, lines, _ballots, BALLOT, title=title, best_score=best_score)
+    return RankedFile(
+        names,
+        lines,
+        _ballots,
+        BALLOT,
+        title=fields.get("title", ""),
+        best_score=best_score,
+        has_only_lists=not best_score and has_commas and not any(">" in line for line in lines),
+    )
 
 
 def _ballots(line: str) -> Ballots:

@@ -15,8 +15,6 @@ with 0 after them, names without quotes, all names in one line, or names after "
 before a party. Options have square brackets: [nick ann ben carla], [withdrawn ben], [tie 3 1 2].
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -57,9 +55,8 @@ def load_blt(file: Path, notes: list[str]) -> RankedFile:
     nicks = dict(zip(parts.options.get("nick", ()), numbers, strict=False))
     withdrawn = [nicks.get(word, word.lstrip("-")) for word in parts.options.get("withdrawn", ())]
     if unknown := [word for word in withdrawn if word not in numbers]:
-        raise FileError(
-            file, None, f"{unknown[0][:40]!r} is listed as withdrawn but is not a candidate"
-        )
+        problem = f"{unknown[0][:40]!r} is listed as withdrawn but is not a candidate"
+        raise FileError(file, None, problem)
     if "tie" in parts.options:
         notes.append("The file's tie-breaking order is ignored: ties are decided by drawing lots.")
     ends = any(_words(text)[-1:] == ["0"] for text in parts.ballots)
@@ -134,9 +131,8 @@ class _Parts:
         else:
             self._rest.append((number, line))
         if len(self._rest) > NAMES_MAX:
-            raise FileError(
-                self.file, number, f"too many lines without a ballot; expected {BALLOT}"
-            )
+            problem = f"too many lines without a ballot; expected {BALLOT}"
+            raise FileError(self.file, number, problem)
 
     def names(self, numbers: list[str]) -> tuple[dict[str, str], dict[str, str], str]:
         """Returns the names of all candidates, their parties, and the title."""

@@ -9,8 +9,6 @@ member, late || Ben ^2          tags before ||; the weight of the ballot after ^
 /EMPTY_RANKING/ * 2             two blank ballots
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

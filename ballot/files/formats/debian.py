@@ -6,13 +6,12 @@
 V: 213   0a1b2c...          a ballot: the rank of each option, - for none, then the voter's hash
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
 from ballot.files.formats.rankings import Ballots, RankedFile
 from ballot.files.reading import count_lines
+from ballot.files.sheets.ranks import ranks_of
 
 BALLOT = 'a ballot such as "V: 21-3", with the rank of each option'
 
@@ -35,8 +34,4 @@ def _ballot(line: str, options: list[str]) -> Ballots:
     ranks = found[1]
     if len(ranks) != len(options) or not re.fullmatch("[1-9-]+", ranks):
         raise ValueError(f"{ranks[:40]!r} does not rank {len(options)} options")
-    places: list[tuple[str, ...]] = [()] * max((int(r) for r in ranks if r != "-"), default=0)
-    for option, rank in zip(options, ranks, strict=True):
-        if rank != "-":
-            places[int(rank) - 1] += (option,)
-    return Ballots(1, tuple(places))
+    return Ballots(1, ranks_of(zip(options, map(int, ranks.replace("-", "0")), strict=True)))

@@ -11,8 +11,6 @@ Until 2022, the header was: a line with the number of candidates, one such as "1
 them, and one with three totals. A ballot was "7,1,3".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from pathlib import Path

@@ -3,19 +3,16 @@
 `ballot count` reads both formats.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
 
 from ballot.election.messages import UNKNOWN_CANDIDATE, Choice, Contest, Definition
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.files.sheets.cells import without_formulas
 
-Box: TypeAlias = Iterable[tuple[int, Choice]]
+type Box = Iterable[tuple[int, Choice]]
 """Choices, each with its number of votes."""
 
 VOTES, OVERVOTE, MARK = "Votes", "overvote", "x"

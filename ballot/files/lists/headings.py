@@ -4,8 +4,6 @@ A heading is plain if it has no qualifier: "Email" and "Member's email" are, "Wo
 The patterns see a heading in lower case, without accents and punctuation.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

@@ -5,12 +5,11 @@ program. After the first removal it has `old codes`, too: nobody else knows whic
 before, and lost removals must be repeated. Members who were removed keep their line, without code.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import zip_longest
 from urllib.parse import quote
 
 import msgspec
@@ -41,6 +40,11 @@ class LinkedMember(msgspec.Struct, frozen=True):
     removed: bool = False
     line: int = 0
 
+    @property
+    def old_codes(self) -> tuple[str, ...]:
+        """The codes that are no longer valid."""
+        return self.codes if self.removed else self.codes[:-1]
+
 
 class Links(msgspec.Struct, frozen=True):
     """The content of a links file. `headings` are those of the list of members."""
@@ -59,13 +63,9 @@ class Links(msgspec.Struct, frozen=True):
         Each list must be carried out before the next one: a code can replace another one only if
         that one is valid. So a repetition of all removals gives nobody a second code.
         """
-        longest = max((len(member.codes) for member in self.members), default=0)
-        for number in range(longest):
-            pairs = [
-                (m.codes[number], m.codes[number + 1] if number + 1 < len(m.codes) else None)
-                for m in self.members
-                if number + 1 < len(m.codes) + m.removed
-            ]
+        histories = (zip_longest(member.old_codes, member.codes[1:]) for member in self.members)
+        for step in zip_longest(*histories):
+            pairs = [pair for pair in step if pair]
             for some in ([p for p in pairs if p[1]], [p for p in pairs if not p[1]]):
                 if some:
                     yield some
@@ -94,6 +94,11 @@ def links_of(table: People, election: str) -> Links:
     if missing := [name for name in OWN_COLUMNS[:2] if not own[name]]:
         raise FileError(table.file, None, f"the column {missing[0]!r} is missing")
     headings = tuple(name for name in table.headings if name not in own.values())
+    if table.people and not any(
+        row.cells.get(name) for row in table.people for name in own.values()
+    ):
+        problem = "has no codes, since they are removed when a vote is over; delete or rename it"
+        raise FileError(table.file, None, problem)
     members, seen = [], dict[str, int]()
     for line, cells in table.people:
         found = _VOTE.search(cells[own[LINK]])
@@ -128,11 +133,17 @@ def links_text(
         query = queries[number] if queries else ""
         code = "" if member.removed else member.codes[-1]
         urls = [personal_link(site, election, code, query) if code else "" for site in sites[:2]]
-        old = " ".join(member.codes if member.removed else member.codes[:-1])
+        old = " ".join(member.old_codes)
         own = dict(zip(OWN_COLUMNS, [code, *urls, *[""] * (2 - len(urls)), old], strict=True))
         given = [member.cells.get(name, "") for name in links.headings]
         table.writerow([*given, *(own[name] for name in shown)])
     return text.getvalue()
+
+
+def text_without_codes(links: Links) -> str:
+    """Returns the text of a links file that has its members, but none of their codes."""
+    members = tuple(replace(member, codes=(), removed=True) for member in links.members)
+    return links_text(replace(links, members=members), "", ())
 
 
 # ------------------------------------------------------------ who is who

@@ -1,7 +1,5 @@
 """Reads a list of people: any table whose first row names the columns, such as name and email."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,15 +8,14 @@ from typing import Literal, NamedTuple
 
 from ballot.files.lists.headings import email_qualifier, is_about_others, is_plain_name
 from ballot.files.lists.voter_files import Voter, belenios_voters, helios_voter, older_helios_voters
-from ballot.files.reading import FileError, Problems
+from ballot.files.reading import HINT, FileError, Problems
 from ballot.files.sheets.cells import key
-from ballot.files.sheets.sheet import read_sheets
+from ballot.files.sheets.sheet import TooManyRows, read_sheets
 
 EXPECTED = "a table whose first row names the columns, such as name,email"
 
 NAME = "name"
 EMAIL = "email"
-WEIGHT = "weight"
 Use = Literal["name", "email", "number", "share", "proxy", "language", ""]
 """What a column is used for."""
 OWNER = re.compile(
@@ -28,6 +25,7 @@ OWNER = re.compile(
 )
 """Headings above the names of owners."""
 HIDDEN_SHOWN = 10
+ACCENTED_SHOWN = 10
 COLUMNS_MAX = 1_000
 """Several times more than membership programs export."""
 CELLS_MAX = 10_000_000
@@ -65,6 +63,7 @@ _VAGUE_WEIGHT = re.compile(r"\b(?:weights?|gewicht|poids|peso|proxies|vollmachte
 """These can mean something else, such as the weight of a rower."""
 _NUMBER = re.compile("[0-9][0-9.,'\N{RIGHT SINGLE QUOTATION MARK}/ \xa0]*")
 _WEIGHTS_ALL_EQUAL = {"", "1"}
+_NOBODY = f"does not list anyone; expected {EXPECTED}"
 _NAME_COLUMNS = "add column headings on the first line, such as name,email"
 _FEWER_COLUMNS = "delete the columns that a vote does not need"
 
@@ -99,6 +98,7 @@ class People(NamedTuple):
     `chosen` has the use of columns by heading, if somebody has said it. Then headings mean nothing.
     `repeated` has the headings that got a number because the file has them twice.
     `other_names` has, by line, the name in the other reading of a list without headings.
+    `is_guessed` says that the file does not name its encoding, so accented letters can be wrong.
     """
 
     file: Path
@@ -108,6 +108,7 @@ class People(NamedTuple):
     chosen: Mapping[str, Use] | None = None
     repeated: frozenset[str] = frozenset()
     other_names: Mapping[int, str] | None = None
+    is_guessed: bool = False
 
     def as_known(self, members: Iterable[tuple[str, str]]) -> People:
         """Returns the list with the names of these members, given as name and address.
@@ -161,12 +162,11 @@ class People(NamedTuple):
     @property
     def fullest_email_column(self) -> str | None:
         """The column with most addresses under a heading about email, whoever they belong to."""
-        addresses = {
-            heading: sum("@" in person.cells[heading] for person in self.people)
-            for heading in self.headings
-            if email_qualifier(heading) is not None
-        }
-        return max(filter(addresses.get, addresses), key=addresses.__getitem__, default=None)
+        named = (heading for heading in self.headings if email_qualifier(heading) is not None)
+        return max(filter(self._addresses, named), key=self._addresses, default=None)
+
+    def _addresses(self, heading: str) -> int:
+        return sum("@" in person.cells[heading] for person in self.people)
 
     def email_match(self) -> ColumnMatch:
         """Returns the column with the members' email addresses.
@@ -176,10 +176,7 @@ class People(NamedTuple):
         """
         if self.chosen is not None:
             return ColumnMatch(self.used_as("email"))
-        addresses = {
-            heading: sum("@" in person.cells[heading] for person in self.people)
-            for heading in self.headings
-        }
+        addresses = {heading: self._addresses(heading) for heading in self.headings}
         filled = sorted(filter(addresses.get, self.headings), key=lambda each: -addresses[each])
         qualifiers = {each: email_qualifier(self.as_written(each)) for each in self.headings}
         plain = [each for each in self.headings if qualifiers[each] == ""]
@@ -203,6 +200,18 @@ class People(NamedTuple):
         # A youth club may well write to parents, but only the user knows.
         return ColumnMatch(of_others[:1], of_others)
 
+    def doubtful_cells(self) -> list[str]:
+        """Returns cells that a wrong guess of the encoding garbles, with each of their accents."""
+        found: dict[str, None] = {}
+        letters: set[str] = set()
+        for person in self.people if self.is_guessed else ():
+            for cell in person.cells.values():
+                accents = {letter for letter in cell if not letter.isascii()}
+                if accents - letters or (accents and len(found) < ACCENTED_SHOWN):
+                    found[cell] = None
+                    letters |= accents
+        return [*found]
+
     def about_hidden(self) -> list[str]:
         """Returns a sentence for who does not ask whether hidden people are members."""
         if self.hidden is None:
@@ -221,43 +230,47 @@ class People(NamedTuple):
 
 
 def read_people(
-    file: Path, notes: list[str] | None = None, *, by: str = "", by_share: bool = False
+    file: Path,
+    notes: list[str] | None = None,
+    *,
+    by: str = "",
+    by_share: bool = False,
+    rows_max: int = sys.maxsize,
 ) -> People:
     """Reads a list of people. Raises FileError.
 
     `by` is the name of a column. If the first row has it, this row names the columns. `notes` gets
-    sentences about what may surprise. `by_share`: somebody reads the column with shares.
+    sentences about what may surprise. `by_share`: somebody reads the column with shares. Reading
+    stops with TooManyRows after `rows_max` rows or addresses.
     """
     found: list[People] = []
     problems: list[FileError] = []
     notes = [] if notes is None else notes
+    guesses: list[str] = []
     try:
-        for sheet in read_sheets(file, EXPECTED, notes, with_hidden=True):
+        for sheet in read_sheets(file, EXPECTED, guesses, with_hidden=True, rows_max=rows_max):
             rows = [row for row in sheet.each(1, sys.maxsize) if any(row[2])]
+            rows = [row for row in rows if not HINT.fullmatch(row[1])]
             try:
-                found.append(_people(file, rows, by)._replace(hidden=sheet.hidden))
-            except _TooLarge:
+                found.append(_people(file, rows, by, rows_max)._replace(hidden=sheet.hidden))
+            except _TooLarge, TooManyRows:
                 raise
             except FileError as error:
                 problems.append(error)
             if sheet.name and found and len(found) + len(problems) > 1:
-                raise FileError(
-                    file, None, "has several sheets; save the one that lists the members as CSV"
-                )
+                problem = "has several sheets; save the one that lists the members as CSV"
+                raise FileError(file, None, problem)
     except OSError as error:
         raise FileError(file, None, f"cannot be read: {error.strerror}") from None
-    if found:
-        best = max(found, key=lambda people: len(people.headings))
-        notes += [
-            f"The column “{name}” is not used, because each member has one vote."
-            for name in (() if by_share else weight_columns(best))
-        ]
-        return best
-    raise (
-        problems[0]
-        if problems
-        else FileError(file, None, f"does not list anyone; expected {EXPECTED}")
-    )
+    notes += guesses
+    if not found:
+        raise problems[0] if problems else FileError(file, None, _NOBODY)
+
+    best = max(found, key=lambda people: len(people.headings))
+    if not by_share:
+        for name in weight_columns(best):
+            notes.append(f"The column “{name}” is not used, because each member has one vote.")
+    return best._replace(is_guessed=bool(guesses))
 
 
 def weight_columns(people: People) -> list[str]:
@@ -292,13 +305,13 @@ def _has_weights(people: People, heading: str) -> bool:
     return not cells <= _WEIGHTS_ALL_EQUAL and all(map(_NUMBER.fullmatch, cells - {""}))
 
 
-def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> People:
+def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str, most: int) -> People:
     """Returns the people of a table, which has line, text and cells of each row.
 
     Raises FileError rather than taking a person for a heading.
     """
     if not rows:
-        raise FileError(file, None, f"does not list anyone; expected {EXPECTED}")
+        raise FileError(file, None, _NOBODY)
     filled_max = max(sum(map(bool, row)) for _, _, row in rows)
     titles = 0  # rows above the headings, which have one cell
     while filled_max > 1 and sum(map(bool, rows[titles][2])) == 1:
@@ -308,6 +321,9 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
     width = max(i + 1 for i, cell in enumerate(first) if cell)
     if not _names_columns(first[:COLUMNS_MAX], [row for _, _, row in rows[start:]], by):
         if "@" in rows[0][1]:
+            # One line can have thousands of people, each with an address once or twice.
+            if sum(text.count("@") for _, text, _ in rows) > 2 * most:
+                raise TooManyRows(file, most)
             return _without_headings(file, rows, by)
         if width <= COLUMNS_MAX:
             raise FileError(file, line, f"expected {EXPECTED}")
@@ -318,7 +334,7 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
         text = f"has {size:,} cells, but the limit is {CELLS_MAX:,}"
         raise _TooLarge(file, None, f"{text}; {_FEWER_COLUMNS}")
     headings, taken = list[str](), set[str]()
-    for number, cell in enumerate([*first, *[""] * width][:width], start=1):
+    for number, cell in enumerate(first[:width], start=1):
         name = cell or f"column {number}"
         headings.append(name if key(name) not in taken else f"{name} {number}")
         taken.add(key(headings[-1]))
@@ -361,11 +377,9 @@ def _beside_addresses(
     """
     table = [row for _, _, row in rows]
     if not keeps_names and (weighted := belenios_voters(table)):
-        cells = (dict(zip((EMAIL, NAME, WEIGHT), voter, strict=True)) for voter in weighted)
-        lines = (line for line, _, _ in rows)
-        return People(
-            file, (EMAIL, NAME, WEIGHT), tuple(map(PersonRow, lines, cells, strict=False))
-        )
+        voters = zip(rows, weighted, strict=True)
+        listed = tuple(PersonRow(line, voter._asdict()) for (line, _, _), voter in voters)
+        return People(file, Voter._fields, listed)
     of_helios: Sequence[Voter | None] = older_helios_voters(table) or ()
     of_helios = of_helios or [helios_voter(row) for row in table]
     problems, people = Problems(file), list[PersonRow]()

@@ -1,7 +1,5 @@
 """Recognises the voter files of Helios and Belenios, which have fixed columns and no headings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -13,7 +11,7 @@ _WEIGHT = re.compile(r"0|[1-9][0-9]{0,8}|")
 
 
 class Voter(NamedTuple):
-    """A line of a voter file. `weight` is empty in a file without weights."""
+    """A line of a voter file. Its fields become headings. Without weights, `weight` is ""."""
 
     email: str
     name: str

@@ -1,7 +1,5 @@
 """Reads a list of voters: one credential in each line, or a table with a column of codes."""
 
-from __future__ import annotations
-
 import csv
 import re
 from pathlib import Path

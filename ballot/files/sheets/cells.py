@@ -1,7 +1,5 @@
 """Classifies a table cell as a number, a mark, no choice, or text."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from functools import lru_cache
@@ -44,16 +42,20 @@ _ORDINALS = [
 _NUMERALS = ["one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"]
 _BY_WORD = {word: i for words in (_ORDINALS, _NUMERALS) for i, word in enumerate(words, start=1)}
 _WORD = "|".join(_BY_WORD)
-_PLACE = r"choice|preference|pref|rank(?:ing)?|place|priority|pick|wahl|platz|choix|rang|préférence"
+_PLACE = (
+    r"choice|preference|pref|rank(?:ing|ed)?|place|priority|pick|wahl|platz|choix|rang|préférence"
+)
 _END = r"st|nd|rd|th|er|ère|ème|e(?=\s)|\.|º|°"
 """What stands behind a number that says a place."""
 
 _NUMBER = re.compile(
-    rf"(?:(?:{_PLACE}|no\.?|nr\.?|\#)[\s_:.-]*)?"
+    rf"(?:(?:{_PLACE}|no\.?|nr\.?|\#)[\s_:.#-]*)?"
     rf"(?:(\d+)(?:[.,]0+)?(?:{_END})?|({_WORD}))"
     rf"(?:[\s_-]*(?:{_PLACE}|stars?|points?))?(?:\s*\([^)]*\))?"
 )
 """3, 3.0, 3rd, 3., #3, Rank 3, 3rd choice, 3ème choix, third, 3 (best)."""
+
+_WHOLE = re.compile(r"\d{1,9}|\d{1,3}(?:[,.'\u2019 ]\d{3}){1,3}")
 
 _EXPONENT = re.compile(r"\d([.,]\d+)?e\+?0?\d")
 """3.00E+00, as spreadsheets write numbers in some formats."""
@@ -90,6 +92,14 @@ def number(text: str) -> int | None:
     if found[2]:
         return _BY_WORD[found[2]]
     return int(found[1]) if len(found[1]) <= NUMBER_DIGITS_MAX else None
+
+
+@lru_cache(WORDS_MAX)
+def whole(cell: str) -> int | None:
+    """Returns the whole number in a cell, or None. Spreadsheets may write it as 1,031."""
+    if _WHOLE.fullmatch(cell):
+        return int(re.sub(r"\D", "", cell))
+    return number(cell)
 
 
 @lru_cache(WORDS_MAX)

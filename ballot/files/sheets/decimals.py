@@ -1,7 +1,5 @@
 """Parses decimal numbers as spreadsheets write them: 85.25, 85,25, or 1.250,5."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 
@@ -56,7 +54,7 @@ def parts_of(cell: str, sign: str) -> int | str:
     whole = "".join((first, *groups))
     if len(decimals.rstrip("0")) > DECIMALS_MAX:
         return f"it can have at most {DECIMALS_MAX} decimal places"
-    parts = int(whole) * VOTE + int(decimals[:DECIMALS_MAX].ljust(DECIMALS_MAX, "0") or 0)
+    parts = int(whole) * VOTE + int(decimals[:DECIMALS_MAX].ljust(DECIMALS_MAX, "0"))
     if parts == 0:
         return "it must be greater than 0"
     return parts if parts <= SHARE_MAX else f"it can be at most {SHARE_MAX // VOTE:,}"

@@ -1,7 +1,5 @@
 """Finds the rows of a workbook that a filter hides. They stand in the XML of each sheet."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from typing import Final
@@ -37,7 +35,7 @@ def hidden_rows(archive: ZipFile, sheet: str, last: int) -> list[int] | None:
 
 def _in_xlsx(archive: ZipFile, part: str, last: int) -> list[int]:
     hidden, row = list[int](), 0
-    if not _has(archive, part, b"hidden"):
+    if b"hidden" not in archive.read(part):  # this takes a tenth of the time of parsing
         return hidden
     for _, found in _elements(archive, part, "row"):
         row = int(found.get("r", row + 1))
@@ -48,7 +46,7 @@ def _in_xlsx(archive: ZipFile, part: str, last: int) -> list[int]:
 
 def _in_ods(archive: ZipFile, part: str, sheet: str, last: int) -> list[int]:
     hidden, row, is_wanted = list[int](), 0, False
-    if not _has(archive, part, b"visibility"):
+    if b"visibility" not in archive.read(part):
         return hidden
     for tag, found in _elements(archive, part, "table", "table-row"):
         if tag == "table":
@@ -58,17 +56,6 @@ def _in_ods(archive: ZipFile, part: str, sheet: str, last: int) -> list[int]:
             if found.get("visibility") in _NOT_VISIBLE:
                 hidden += range(first, min(row, last) + 1)
     return hidden
-
-
-def _has(archive: ZipFile, part: str, word: bytes) -> bool:
-    """Returns whether a word is in the XML. To look for it takes a tenth of the time."""
-    before = b""
-    with archive.open(part) as stream:
-        while piece := stream.read(PIECE_BYTES):
-            if word in before + piece:
-                return True
-            before = piece[-len(word) :]
-    return False
 
 
 def _elements(archive: ZipFile, part: str, *tags: str) -> Iterator[tuple[str, dict[str, str]]]:

@@ -1,15 +1,26 @@
-"""A fast path for table rows that have a plain rank in each column."""
+"""Turns a rank for each candidate into a ranking."""
 
-from __future__ import annotations
-
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from operator import itemgetter
 
 from ballot.election.messages import Marks
+from ballot.election.validation import RANKS_MAX
 from ballot.files.sheets.cells import number
 
 
+def ranks_of(given: Iterable[tuple[str, int]]) -> Marks:
+    """Returns the candidates of each rank. 0 is no rank. Raises ValueError."""
+    ranks: list[tuple[str, ...]] = []
+    for name, n in filter(itemgetter(1), given):
+        if n > RANKS_MAX:
+            raise ValueError(f"rank {n} is too large; the maximum is {RANKS_MAX}")
+        ranks += [()] * (n - len(ranks))
+        ranks[n - 1] += (name,)
+    return tuple(ranks)
+
+
 class PlainRanks:
-    """Reads lines that have the ranks 1 to n once each, and whose other cells are empty.
+    """A fast path for lines that have the ranks 1 to n once each, and whose other cells are empty.
 
     A table spells a rank alike in all lines. So the known spellings find the column of each rank.
     """

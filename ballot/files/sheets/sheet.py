@@ -4,20 +4,17 @@ Most files with a million ballots have few different ones. So equal lines are ad
 are split into cells, and a text is read again whenever somebody needs its lines.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import sys
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import islice
+from itertools import islice, zip_longest
 from pathlib import Path
-from typing import TypeAlias
 
-from ballot.files.reading import WORKBOOKS, FileError, read_blocks, texts
+from ballot.files.reading import WORKBOOKS, FileError, first_bytes, read_blocks, texts
 from ballot.files.sheets.workbook import read_workbook
 
 SEPARATORS = ",;\t|"
@@ -40,8 +37,15 @@ ENDS = 4
 ONE_CELL = "\x1f"
 """A separator that no text has."""
 
-Lines: TypeAlias = tuple[Sequence[int], list[str]]
+type Lines = tuple[Sequence[int], list[str]]
 """Some rows as texts, and the line in which each of them begins."""
+
+
+class TooManyRows(FileError):
+    """A table has more rows than its reader accepts. The rest of the file was not read."""
+
+    def __init__(self, file: Path, most: int) -> None:
+        super().__init__(file, None, f"has more than {most:,} rows")
 
 
 class Sheet:
@@ -49,7 +53,8 @@ class Sheet:
 
     `rows` has the cells of all rows, and `lines` the line of each one. A large table has only the
     first rows there, the last ones, and a sample of the others. Empty lines are no rows. `hidden`
-    has the lines that a workbook does not show, or None if it is not known.
+    has the lines that a workbook does not show, or None if it is not known. Raises TooManyRows as
+    soon as more than `rows_max` rows are filled.
     """
 
     def __init__(
@@ -59,6 +64,7 @@ class Sheet:
         separator: str,
         read: Callable[[], Iterable[Lines]],
         hidden: frozenset[int] | None = frozenset(),
+        rows_max: int = sys.maxsize,
     ) -> None:
         self.hidden = hidden
         self.name, self._file, self.separator, self._read = name, file, separator, read
@@ -66,14 +72,14 @@ class Sheet:
         sample: list[tuple[int, str]] = []
         last: list[tuple[int, str]] = []
         self.is_turned = False
-        self.comments: Mapping[int, str] = {}
-        """The lines that `without` has removed, and how they begin."""
-        self.with_titles: Sheet | None = None
-        """The sheet from which titles were removed to get this one."""
         self.empty = 0
         """How many rows at the end have only separators."""
-        step = 1
+        step, rows_left = 1, rows_max
         for numbers, found in read():
+            if rows_max < sys.maxsize:
+                rows_left -= sum(map(self._says_something, filter(None, found)))
+                if rows_left < 0:
+                    raise TooManyRows(file, rows_max)
             missing = FIRST_ROWS - len(first)
             first += zip(numbers[:missing], found[:missing], strict=True) if missing > 0 else ()
             # Another start in each block: a regular file would show only some of its lines.
@@ -92,6 +98,8 @@ class Sheet:
         text = "\n".join(text for _, text in first)
         self.is_spaced = text.count(separator) == text.count(f"{separator} ")
         """Whether a space follows each separator, as in "Ames, Ann"."""
+        self.prose = {n for n, row in first if row.count(separator) == row.count(f"{separator} ")}
+        """The first lines that have no separator, or a space after each."""
         kept = dict(sorted({*first, *sample, *last}))
         split = zip(kept, self._split(list(kept.values())), strict=True)
         rows = [(line, cells) for line, cells in split if cells]
@@ -101,30 +109,13 @@ class Sheet:
 
     def in_one_column(self) -> Sheet:
         """Returns the same rows, each with a single cell."""
-        sheet = Sheet(self._file, self.name, ONE_CELL, self._read, self.hidden)
-        sheet.comments = self.comments
-        return sheet
+        return Sheet(self._file, self.name, ONE_CELL, self._read, self.hidden)
 
-    def without(self, comments: Mapping[int, str]) -> Sheet:
-        """Returns the table without these lines. All others keep their numbers."""
-
-        def read() -> Iterator[Lines]:
-            for numbers, found in self._read():
-                lines = zip(numbers, found, strict=True)
-                yield numbers, ["" if line in comments else text for line, text in lines]
-
-        sheet = Sheet(self._file, self.name, self.separator, read, self.hidden)
-        sheet.comments = comments
-        return sheet
-
-    def turned(self) -> Sheet:
-        """Returns a small table with columns instead of rows."""
-        if self.with_titles:  # a title becomes a column, which `--read columns=` must count
-            return self.with_titles.turned()
-        width = max(map(len, self.rows))
-        rows = [[*row, *[""] * (width - len(row))] for row in self.rows]
+    def turned(self, without: Container[int]) -> Sheet:
+        """Returns a small table with columns instead of rows. The lines `without` become empty."""
+        kept = [[] if n in without else row for n, row in zip(self.lines, self.rows, strict=True)]
         text = io.StringIO()
-        csv.writer(text, lineterminator="\0").writerows(zip(*rows, strict=True))
+        csv.writer(text, lineterminator="\0").writerows(zip_longest(*kept, fillvalue=""))
         read = partial(_in_blocks, text.getvalue().split("\0")[:-1])
         sheet = Sheet(self._file, self.name, ",", read)
         sheet.is_turned = True
@@ -206,16 +197,20 @@ def _are_bare(found: Sequence[str], separator: str) -> bool:
 
 
 def read_sheets(
-    file: Path, expected: str, notes: list[str], *, with_hidden: bool = False
+    file: Path,
+    expected: str,
+    notes: list[str],
+    *,
+    with_hidden: bool = False,
+    rows_max: int = sys.maxsize,
 ) -> Iterator[Sheet]:
     """Yields each sheet of a workbook, or a text with each separator that it may have."""
-    with file.open("rb") as stream:
-        start = stream.read(len(WORKBOOKS[0]))
-    if start in WORKBOOKS:
-        for name, rows, hidden in read_workbook(file, with_hidden=with_hidden):
+    # The process that reads workbooks cannot read a pipe again.
+    if file.is_file() and first_bytes(file).startswith(WORKBOOKS):
+        for name, rows, hidden in read_workbook(file, with_hidden=with_hidden, rows_max=rows_max):
             if rows:
                 known = None if hidden is None else frozenset(hidden)
-                yield Sheet(file, name, ",", partial(_in_blocks, rows), known)
+                yield Sheet(file, name, ",", partial(_in_blocks, rows), known, rows_max)
         return
     separators: set[str] = set()
     told, quotes = "", False
@@ -239,7 +234,7 @@ def read_sheets(
     for separator in told or [one for one in SEPARATORS if one in separators] or ",":
         read = partial(_joined, file, lines, separator, expected) if quotes else lines
         try:
-            sheets.append(Sheet(file, "", separator, read))
+            sheets.append(Sheet(file, "", separator, read, rows_max=rows_max))
         except FileError as error:  # such as a quotation mark that ends with another separator
             problem = problem or error
     if problem and not any(map(_begins_with_cells, sheets)):
@@ -270,9 +265,8 @@ def _joined(
         for _ in csv.reader(lines(), delimiter=separator):
             text, size = "\n".join(row), len(row)
             if size > 1 and text.count('"') % 2:
-                raise FileError(
-                    file, line, "a cell has an opening quotation mark but no closing one"
-                )
+                problem = "a cell has an opening quotation mark but no closing one"
+                raise FileError(file, line, problem)
             yield [line], [text]
             row.clear()
             line += size

@@ -1,11 +1,9 @@
-"""Reads a workbook in a process of its own: `python -m ballot.files.sheets.workbook FILE`.
+"""Reads a workbook in a process of its own: `python -m ballot.files.sheets.workbook FILE ROWS`.
 
 The library makes a table of all cells from the first one to the last one. So one space far below a
 list of 1.5 KB takes gigabytes, in each format. The kernel limits the memory of this process, and
 whoever needs the list goes on.
 """
-
-from __future__ import annotations
 
 import csv
 import gc
@@ -15,17 +13,17 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from types import SimpleNamespace
+from typing import Final, TypeAlias
 from zipfile import BadZipFile, ZipFile, is_zipfile
 
 import msgspec
+lazy from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetVisibleEnum
 
-from ballot.files.reading import FILE_BYTES_MAX, RATIO_FREE_BYTES, RATIO_MAX, FileError
+from ballot.files.reading import FileError, first_bytes, unpacked_blocks, unpacked_bytes_max
 from ballot.files.sheets.hidden_rows import hidden_rows
-
-if TYPE_CHECKING:
-    from python_calamine import CalamineSheet
 
 MEMORY_BYTES: Final = 512 << 20
 """Enough for 10 million cells, such as a list with 10 columns and a space in the last line."""
@@ -51,12 +49,13 @@ _one = threading.Lock()
 """A site reads one workbook at a time, so that several need no more memory."""
 
 
-def read_workbook(file: Path, *, with_hidden: bool = False) -> Tables:
+def read_workbook(file: Path, *, with_hidden: bool = False, rows_max: int = sys.maxsize) -> Tables:
     """Returns the sheets of a workbook. Raises FileError.
 
-    To look for hidden rows takes time, so only who needs them asks for them.
+    To look for hidden rows takes time, so only who needs them asks for them. A sheet ends with the
+    first filled row beyond `rows_max`.
     """
-    asked = (HIDDEN,) if with_hidden else ()
+    asked = (str(rows_max), HIDDEN if with_hidden else "")
     command = (sys.executable, "-P", "-m", "ballot.files.sheets.workbook", str(file), *asked)
     with _one:
         try:
@@ -76,61 +75,68 @@ def read_workbook(file: Path, *, with_hidden: bool = False) -> Tables:
 # ------------------------------------------------------------ in the process
 
 
-def _tables(file: Path, *, with_hidden: bool) -> Tables | str:
+def _tables(file: Path, rows_max: int, *, with_hidden: bool) -> Tables | str:
     """Returns the sheets of a workbook, or what is wrong with it."""
-    from python_calamine import CalamineError, CalamineWorkbook, SheetVisibleEnum
-
     try:
+        source: str | BytesIO = str(file)
         size = packed = file.stat().st_size
-        if is_zipfile(file):
-            with ZipFile(file) as archive:
+        start = first_bytes(file)
+        with file.open("rb") as stream:
+            if stream.read(len(start)) != start:  # the workbook is inside a zip or gzip file
+                source = BytesIO(b"".join(unpacked_blocks(file)))
+                size = len(source.getvalue())
+        if is_zipfile(source):
+            with ZipFile(source) as archive:
                 size = sum(part.file_size for part in archive.infolist())
-        if size > min(FILE_BYTES_MAX, max(RATIO_FREE_BYTES, packed * RATIO_MAX)):
+        if size > unpacked_bytes_max(packed):
             return f"is too large ({size >> 20} MiB of tables); save it as CSV"
         _limit(MEMORY_BYTES + MEMORY_RATIO * size)
-        workbook = CalamineWorkbook.from_path(str(file))
+        if isinstance(source, BytesIO):
+            source.seek(0)
+        workbook = CalamineWorkbook.from_object(source)
         # Many templates keep the choices of their cells in a hidden sheet.
         tables: Tables = [
-            (sheet.name, _rows(workbook.get_sheet_by_name(sheet.name)), None)
+            (sheet.name, _rows(workbook.get_sheet_by_name(sheet.name), rows_max), None)
             for sheet in workbook.sheets_metadata
             if sheet.visible == SheetVisibleEnum.Visible
         ]
-        if with_hidden and is_zipfile(file):
-            with ZipFile(file) as archive:
+        if with_hidden and is_zipfile(source):
+            with ZipFile(source) as archive:
                 tables = [
                     (name, rows, hidden_rows(archive, name, len(rows))) for name, rows, _ in tables
                 ]
         return tables
+    except FileError as error:
+        return error.problem
     except MemoryError:
         return TOO_LARGE
     except (CalamineError, BadZipFile, OSError) as error:
         return TOO_LARGE if "limit exceeded" in str(error) else f"{UNREADABLE}: {error}"
 
 
-class _Lines(list[str]):
-    """Collects the lines that csv.writer writes."""
-
-    write = list.append
-
-
-def _rows(sheet: CalamineSheet) -> list[str]:
-    if sheet.start is None:  # an empty sheet, which old versions of the library cannot read
+def _rows(sheet: CalamineSheet, rows_max: int) -> list[str]:
+    if sheet.start is None:  # an empty sheet
         return []
-    lines, end, empty = _Lines(), 0, ""
-    write = csv.writer(lines).writerow
+    # `writerow` returns what `write` returns.
+    as_line = csv.writer(SimpleNamespace(write=lambda line: line.removesuffix("\r\n"))).writerow
     left = [""] * sheet.start[1]  # `iter_rows` leaves out these columns
+    empty = as_line(left + [""] * sheet.width)
+
+    lines = []
+    end = 0
+    filled = 0
     for row in sheet.iter_rows():
         if row.count("") == len(row):
-            if not empty:
-                write([*left, *row])
-                empty = lines.pop()
             lines.append(empty)  # a million empty rows need the memory of one
             continue
         cells = [*left, *map(_text, row)]
-        write(cells)
+        lines.append(as_line(cells))
         if any(cells):
             end = len(lines)
-    return [line.removesuffix("\r\n") for line in lines[:end]]
+            filled += 1
+            if filled > rows_max:
+                break
+    return lines[:end]
 
 
 def _text(cell: object) -> str:
@@ -152,7 +158,7 @@ def _limit(memory: int) -> None:
     for kind, most in ((resource.RLIMIT_AS, memory), (resource.RLIMIT_CORE, 0)):
         soft, hard = resource.getrlimit(kind)
         known = [limit for limit in (soft, hard) if limit != resource.RLIM_INFINITY]
-        resource.setrlimit(kind, (min(most, *known) if known else most, hard))
+        resource.setrlimit(kind, (min([most, *known]), hard))
 
 
 def main() -> None:
@@ -161,7 +167,7 @@ def main() -> None:
         signal.alarm(SECONDS_MAX)  # also if nobody waits any more
         os.nice(PRIORITY)
     gc.freeze()  # or the garbage collector would search all modules at the exit
-    tables = _tables(Path(sys.argv[1]), with_hidden=HIDDEN in sys.argv[2:])
+    tables = _tables(Path(sys.argv[1]), int(sys.argv[2]), with_hidden=HIDDEN in sys.argv[3:])
     sys.stdout.buffer.write(msgspec.msgpack.encode(tables))
 
 

@@ -1,7 +1,5 @@
 """Questions to a person about a table of ballots, and the answers: `ballot count --read`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys
@@ -13,6 +11,7 @@ import msgspec
 
 from ballot.files.dataset import Dataset
 from ballot.files.reading import FileError
+lazy from otp.core.system import extras  # slow to import
 
 Numbers = Literal["ranks", "highest-best", "scores", "candidate-numbers", "marks"]
 Shape = Literal["grid", "ranking", "cell", "long", "tally", "turned", "words", "places"]
@@ -45,20 +44,11 @@ class ReadOptions(msgspec.Struct, frozen=True):
     as_written: bool = False
     all_responses: bool = False
     overvote: str | None = None
-
-    def implies(self, shape: Shape) -> bool:
-        """Returns whether the user's meaning of the numbers also confirms this shape.
-
-        Scripts that were written before `shape=` existed rely on this.
-        """
-        if self.shape or self.turned:
-            return False
-        if shape == "grid":
-            return self.numbers is not None
-        return shape in ("ranking", "cell") and self.numbers in ("ranks", "marks")
+    vacant: tuple[str, ...] = ()
+    as_candidate: bool = False
 
 
-_LISTS = ("candidate", "ignore", "withdrawn")
+_LISTS = ("candidate", "ignore", "withdrawn", "vacant")
 _TEXTS = ("count", "question", "sheet", "separator", "split", "words")
 _NUMBERED = ("ballots", "no-ballots", "columns")
 _OVERVOTES = ("exhaust", "skip", "equal", "first-choices", "not-counted")
@@ -73,7 +63,7 @@ READ_VALUES = (
     " ignore=COLUMN, count=COLUMN, withdrawn=NAME, question=TEXT, sheet=NAME, heading=LINE,"
     " ballots=LINE, no-ballots=LINE, separator=SIGN, split=SIGN, columns=3-7, words=BEST>NEXT,"
     f" unranked=last|left-out, shape={'|'.join(get_args(Shape))}, all-responses,"
-    f" overvote={'|'.join(_OVERVOTES)}"
+    f" overvote={'|'.join(_OVERVOTES)}, vacant=NAME, as-candidate"
 )
 """The values of `--read`, as its help and errors list them."""
 
@@ -86,12 +76,16 @@ def told(words: Sequence[str], before: ReadOptions | None = None) -> ReadOptions
         field, numbers = name.replace("-", "_"), _numbers(value)
         if word in get_args(Numbers):
             given["numbers"] = word
-        elif word in ("shape=turned", "shape=grid"):  # a turned table can have a further shape
-            given |= {"turned": value == "turned", "shape": None if value == "turned" else value}
+        elif word == "shape=turned":  # it can have a further shape
+            given |= {"turned": True, "shape": "places" if given["shape"] == "places" else None}
+        elif word == "shape=grid":
+            given |= {"turned": False, "shape": value}
         elif word in ("last", "all-responses"):
             given |= {"last": word == "last", "all_responses": word != "last"}
         elif word == "as-written":
             given[field] = True
+        elif word == "as-candidate":
+            given |= {"as_candidate": True, "vacant": ()}
         elif value and name in _LISTS:
             given[field] = (*given[field], value)
         elif (value and name in _TEXTS) or value in _ONE_OF.get(name, ()):
@@ -104,6 +98,11 @@ def told(words: Sequence[str], before: ReadOptions | None = None) -> ReadOptions
             raise ValueError(f"{word[:80]!r} is not one of {READ_VALUES}")
 
     return ReadOptions(**given)
+
+
+def name_of_sign(sign: str) -> str:
+    """Returns how `separator=` and `split=` name a character."""
+    return next((name for name, one in SIGN_NAMES.items() if one == sign), sign)
 
 
 def _numbers(text: str) -> list[int]:
@@ -129,54 +128,19 @@ class Answer(NamedTuple):
         return for_shell([*(("--method", self.method) if self.method else ()), *read])
 
 
-def answer(text: str, *read: str) -> Answer:
-    """Returns the answer that these values of `--read` give."""
-    return Answer(text, read)
-
-
 class Doubt(NamedTuple):
-    """A question about a table, with its answers. The first one is the likeliest.
-
-    `is_sure`: it is asked in any case, not only if others would win.
-    `is_implied`: a value of `--read` implies the first answer, so a note replaces the question.
-    `has_default`: the manual promises the first answer, so programs get it with a note.
-    With both of these, people get that note too.
-    """
+    """A question about a table, with its answers. The first one is the likeliest."""
 
     question: str
     answers: tuple[Answer, ...]
-    is_sure: bool = False
-    is_implied: bool = False
-    has_default: bool = False
-
-    @property
-    def must_be_asked(self) -> bool:
-        """Whether nothing is counted without an answer."""
-        return self.is_sure and not self.is_implied
-
-    def note(self) -> str:
-        """Returns the note that names the implied answer and the others."""
-        first, *others = self.answers
-        listed = "; ".join(f"{one.text} ({one.options()})" for one in others)
-        if self.has_default:
-            assumed = f"Assumed: {first.text} ({first.options()})."
-            return f"{self.question} This decides who wins. {assumed} Otherwise: {listed}."
-        return f"The table was read as having {first.text}. Other possible layouts: {listed}."
 
 
 class UnreadableTable(ValueError):
-    """The table cannot be read for this method. `doubt` asks about it, if an answer can help.
-
-    `is_sure`: the table has ballots, so nothing else has to be tried.
-    """
-
-    def __init__(self, what: str | Doubt, *, is_sure: bool = False) -> None:
-        super().__init__(what if isinstance(what, str) else what.question)
-        self.doubt, self.is_sure = (None if isinstance(what, str) else what), is_sure
+    """A table has no reading for this method and these values of `--read`."""
 
 
 class AmbiguousTable(FileError):
-    """A table has several interpretations with different winners.
+    """A table, or another file without rules, has several interpretations with different winners.
 
     `doubt` has the question and answers.
     """
@@ -188,12 +152,15 @@ class AmbiguousTable(FileError):
 
 
 def with_unused(data: Dataset, read: Sequence[str]) -> Dataset:
-    """Adds a warning for each value of `--read` that needs a table, if the file is not one."""
-    notes = [
-        f"--read {value} was ignored because this file is not a table."
-        for value in read
-        if not data.read and not value.startswith("withdrawn=")
-    ]
+    """Adds a warning for each value of `--read` that does not apply to this kind of file."""
+    notes = []
+    for value in read:
+        name = value.partition("=")[0]
+        if name in ("vacant", "as-candidate"):
+            if data.has_own_rules:
+                notes.append(f"--read {value} was ignored because this vote has its own rules.")
+        elif not data.read and name != "withdrawn":
+            notes.append(f"--read {value} was ignored because this file is not a table.")
     return msgspec.structs.replace(data, notes=(*data.notes, *notes))
 
 
@@ -208,16 +175,5 @@ def command(where: Path | str, options: Sequence[tuple[str, str]]) -> str:
 
 
 def for_shell(words: Sequence[str]) -> str:
-    """Joins words for a shell, as `otp.core.system.extras` does, which is slow to import."""
-    if sys.platform != "win32":
-        return shlex.join(words)
-
-    quoted = []
-    for word in words:
-        if re.fullmatch(r"[\w+=:./\\-]+", word):
-            quoted.append(word)
-        else:
-            # Backslashes are special only before a quote. To cmd.exe, \" would end the quoted part.
-            escaped = re.sub(r'(\\+)(?="|\Z)', r"\1\1", word).replace('"', '""')
-            quoted.append(f'"{escaped}"')
-    return " ".join(quoted)
+    """Joins words for this system's shell."""
+    return extras.for_shell(words) if sys.platform == "win32" else shlex.join(words)

@@ -1,7 +1,5 @@
 """Recognises columns about voters: who has answered, and when."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import product
@@ -10,8 +8,9 @@ from msgspec.structs import replace
 
 from ballot.files.sheets.cells import key
 from ballot.files.tables.headings import words_of
-from ballot.files.tables.questions import Doubt, ReadOptions, answer
-from ballot.files.tables.roles import DATE, MAIL, Reading, columns_named, mostly
+from ballot.files.tables.kinds import DATE, MAIL, mostly
+from ballot.files.tables.questions import ReadOptions
+from ballot.files.tables.readings import Decision, Option, Reading, columns_named, listed, quoted
 
 PERSON_WORDS = {"mail", "email", "token", "code", "member", "voter", "osis"}
 """Words in the heading of a column that identifies the voter."""
@@ -28,22 +27,33 @@ _DAY = re.compile(r"(\d{1,4})([-/.])(\d{1,2})[-/.](\d{1,4})")
 _CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?\s*(?:([ap])\.?m)?", re.IGNORECASE)
 
 
-def with_voters(reading: Reading, told: ReadOptions) -> Reading:
-    """Adds the column that identifies voters, their outdated responses, and doubts about times."""
+def with_voters(option: Option, told: ReadOptions) -> list[Option]:
+    """Returns an option with the column that identifies voters, for each choice of responses."""
+    reading = option.reading
     if reading.shape in ("long", "tally", "places"):
-        return reading
+        return [option]
     rows = [row for _, row in reading.rows() if any(row)]
     others = (j for j in range(len(reading.headings)) if j not in {*reading.columns, reading.count})
     cells = {j: [row[j] for row in rows if row[j]] for j in others}
     person = next((j for j in cells if _is_person(reading.headings[j], cells[j])), None)
     ignored = {j for name in told.ignore for j in columns_named(reading.headings, name)}
     times = [j for j in cells if j not in ignored and _has_times(reading.headings[j], cells[j])]
-    reading = replace(reading, person=person)
-    for j in times:
-        if len(cells[j]) < len(rows):
-            reading = _with_unsent(reading, j, told)
-    clocks = [j for j in times if ":" in cells[j][0]] or times
-    return _with_latest(reading, clocks[-1:], cells) if told.last else reading
+
+    found = [replace(option, reading=replace(reading, person=person))]
+    for j in [j for j in times if len(cells[j]) < len(rows)][-1:]:
+        sent = reading.each(j, *reading.columns)  # a response without a date may be a draft
+        lines = [n for n, _, (at, *votes) in sent if any(votes) and not (at or n in told.ballots)]
+        which = f"lines without a date in {quoted(reading.label(j))}"
+        found = found[0].with_and_without(lines, which, f"ballots={listed(lines)}")
+    if person is None or told.all_responses:
+        return found
+    is_shared = person in ignored or words_of(reading.headings[person]) & SHARED_WORDS
+    if is_shared and not told.last:
+        return found
+
+    clock = ([j for j in times if ":" in cells[j][0]] or times)[-1:]
+    column = cells[clock[0]] if clock else []
+    return [each for one in found for each in _with_latest(one, clock, column, told)]
 
 
 def _is_person(heading: str, cells: Sequence[str]) -> bool:
@@ -58,42 +68,27 @@ def _has_times(heading: str, cells: Sequence[str]) -> bool:
     return is_named or mostly(DATE.fullmatch(cell) or _CLOCK.search(cell) for cell in cells)
 
 
-def _cells(reading: Reading, *columns: int) -> Iterator[tuple[int, list[str]]]:
-    """Yields each line with a ballot, and its cells in these columns."""
-    for line, _, row in reading.sheet.each(reading.start, reading.sheet.end):
-        if line not in reading.out:
-            yield line, [row[j] if j < len(row) else "" for j in columns]
-
-
-def _with_unsent(reading: Reading, j: int, told: ReadOptions) -> Reading:
-    """Adds the doubt whether responses without a date were ever submitted."""
-    said, found = {*told.ballots}, _cells(reading, j, *reading.columns)
-    lines = ",".join(
-        f"{n}" for n, (date, *votes) in found if any(votes) and not date and n not in said
-    )
-    answers = answer("yes", f"ballots={lines}"), answer("no", f"no-ballots={lines}")
-    doubt = Doubt(f"Should the lines without a date in {reading.label(j)!r} be counted?", answers)
-    return replace(reading, doubts=(*reading.doubts, doubt)) if lines else reading
-
-
 def _repeated(reading: Reading, *columns: int) -> dict[str, dict[int, str]]:
     """Maps each person with several responses to those lines, and their cells in `columns`."""
     first: dict[str, tuple[int, str]] = {}
     again: dict[str, dict[int, str]] = {}
-    for line, (who, *cell) in (
-        () if reading.person is None else _cells(reading, reading.person, *columns)
-    ):
+    if reading.person is None or reading.all_differ:
+        return again
+    for line, _, (who, *cell) in reading.each(reading.person, *columns):
         if who and first.setdefault(key(who), (line, "".join(cell)))[0] != line:
             again.setdefault(key(who), dict([first[key(who)]]))[line] = "".join(cell)
     return again
 
 
-def _with_latest(reading: Reading, clock: list[int], cells: dict[int, list[str]]) -> Reading:
-    """Leaves out all but the latest answer of each person. Asks if the times are unclear."""
-    people, column = _repeated(reading, *clock).values(), cells[clock[0]] if clock else []
-    orders = [
-        order for order in DATE_ORDERS if column and all(_time(cell, order) for cell in column)
-    ]
+def _with_latest(
+    option: Option, clock: list[int], column: list[str], told: ReadOptions
+) -> list[Option]:
+    """Returns an option with all responses, and with the latest by each order of dates."""
+    reading = option.reading
+    people = _repeated(reading, *clock).values()
+    if not people or reading.person is None:
+        return [replace(option, reading=replace(reading, all_differ=True))]
+    orders = [one for one in DATE_ORDERS if column and all(_time(cell, one) for cell in column)]
     found: dict[frozenset[int], str] = {}
     for order, sign in product(orders or [""], (1, -1) if clock else (1,)):
         earlier = set[int]()
@@ -104,10 +99,16 @@ def _with_latest(reading: Reading, clock: list[int], cells: dict[int, list[str]]
         direction = "down" if sign > 0 else "up"
         text = f"{DATE_ORDERS.get(order, '')}if in doubt, the line further {direction}"
         found.setdefault(frozenset(earlier), text)
-    answers = [answer(found[n], f"no-ballots={','.join(map(str, sorted(n)))}") for n in found]
-    doubt = Doubt("The times are unclear. Which of a person's answers is the latest?", (*answers,))
-    doubts = (*reading.doubts, doubt) if len(found) > 1 else reading.doubts
-    return replace(reading, earlier=next(iter(found)), doubts=doubts)
+
+    topic = f"which of the responses with the same {quoted(reading.label(reading.person))} count"
+    every = option.changed(Decision(topic, "all responses count", ("all-responses",)))
+    latest = option.changed(Decision(topic, "only each person's latest counts", ("last",)))
+    options = [] if told.last else [every]
+    for outdated, text in found.items():
+        read = (f"no-ballots={listed(sorted(outdated))}",)
+        decision = Decision("which of a person's responses is the latest", text, read)
+        options.append(latest.changed(decision, earlier=outdated))
+    return options
 
 
 def _time(cell: str, order: str) -> tuple[int, ...]:
@@ -123,28 +124,13 @@ def _time(cell: str, order: str) -> tuple[int, ...]:
     return (year, month, day, hour, minute, second) if fits and month <= 12 else ()
 
 
-def about_repeats(reading: Reading, told: ReadOptions) -> Iterator[Doubt]:
-    """Yields the question about a table with repeated responses, unless it is answered."""
-    j = reading.person
-    if j is None or told.last or told.all_responses:
-        return
-    is_ignored = any(j in columns_named(reading.headings, name) for name in told.ignore)
-    if not is_ignored and not words_of(reading.headings[j]) & SHARED_WORDS:
-        question = f"Some responses have the same {reading.label(j)!r}. Which ones count?"
-        every = answer("all of them", "all-responses")
-        yield Doubt(question, (every, answer("each person's latest", "last")), has_default=True)
-
-
 def notes_about_voters(reading: Reading, told: ReadOptions) -> Iterator[str]:
     """Yields a note for each person who has responded more than once."""
     again = sorted((sorted(lines), who) for who, lines in _repeated(reading).items())
+    every = "all of them count; use --read last to count only the last one"
+    counts = "the last one counts" if told.last else every
     for lines, who in again[:PEOPLE_SHOWN_MAX]:
         where = ", ".join(map(str, lines))
-        counts = (
-            "the last one counts"
-            if told.last
-            else "all of them count; use --read last to count only the last one"
-        )
         times = "twice" if len(lines) == 2 else f"{len(lines)} times"
         yield f"{who[:80]} answered {times}, on lines {where}: {counts}."
     if len(again) > PEOPLE_SHOWN_MAX:

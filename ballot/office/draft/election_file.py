@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import textwrap
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import msgspec
 import yaml
 from msgspec import UNSET, UnsetType
 
 from ballot.election import messages as m
-from ballot.election.quorum import quorum_number, words_problem, words_warnings
+from ballot.election.method_rules import default_overvote, rule_that_needs_voters, unread_problem
+from ballot.election.nobody import names_nobody, surely_names_nobody
+from ballot.election.quorum import words_problem, words_warnings
 from ballot.election.validation import (
     ABOUT_CHARS_MAX,
     KIND_OF_METHOD,
@@ -26,6 +28,7 @@ from ballot.i18n.language import later, say
 from ballot.i18n.local_time import BadTime, time_ms, zone_name
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
+from ballot.office.draft.cut_texts import cut_texts
 from ballot.requests import key_problem, question_key
 
 METHODS = textwrap.fill(f"methods: {', '.join(KIND_OF_METHOD)}", 98, subsequent_indent="  ")
@@ -41,7 +44,10 @@ Methods: {", ".join(KIND_OF_METHOD)}.
 A motion has the candidates yes, no and, optionally, abstain. Three more fields are optional:
   seats: 3
   choices: 5                     # how many candidates a voter may rank or choose
-  rules: {{threshold: 2/3, quorum: 25%}}
+  rules: {{min_turnout: 25% of all members}}   # for a motion: {{threshold: 2/3, quorum: 25%}}
+
+Put quotes around text that contains # or a colon, that begins with ! or &, or that has a comma
+within {{...}}.
 
 A credential is a secret code that entitles its holder to one ballot. In the list of voters, lines
 that start with # are comments. The list can also be a CSV table with a column headed "code".
@@ -117,9 +123,10 @@ class Person(msgspec.Struct, forbid_unknown_fields=True):
     """The name that voters see."""
     about: str | UnsetType = UNSET
     """A description that the ballot paper shows below the name. Requires `people`."""
-    none_of_the_above: bool = False
-    """Marks the option "none of the above". If it wins, its seat remains vacant. It can win only
-    one seat."""
+    none_of_the_above: bool | UnsetType = UNSET
+    """Marks an option such as "Re-open nominations". The seats that it wins stay vacant. With
+    several seats, the default is `true` for that name and for "None of the above". A name that only
+    resembles these needs the field."""
 
 
 class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -135,7 +142,7 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The number of winners."""
     choices: int | None = None
     """How many candidates a voter may rank or choose. The default is one per seat for `plurality`,
-    and no limit for other methods."""
+    and no limit for other methods. Not for `star` and `motion`."""
     rules: m.Rules = m.Rules()
     """Counting rules that differ from the defaults of the method."""
 
@@ -145,20 +152,42 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             m.Candidate(id, each)
             if isinstance(each, str)
             else m.Candidate(
-                id, each.name, about=each.about, none_of_the_above=each.none_of_the_above
+                id, each.name, about=each.about, none_of_the_above=bool(each.none_of_the_above)
             )
             for id, each in self.candidates.items()
         )
         rules = self.rules
         if rules.overvote is None:
-            ranked = KIND_OF_METHOD.get(self.method) == "r"
-            overvote: m.Overvote = "skip" if ranked else "not-counted"
-            rules = msgspec.structs.replace(rules, overvote=overvote)
+            rules = msgspec.structs.replace(rules, overvote=default_overvote(self.method))
         if self.method == "star" and self.seats > 1:
             rules = msgspec.structs.replace(rules, bloc=True)
         limit = "max_ranks" if KIND_OF_METHOD.get(self.method) == "r" else "max_choices"
         given: Any = {"seats": self.seats, limit: self.choices}
         return m.Contest("question", self.method, candidates, rules, **given)
+
+    def with_flags(self) -> Self:
+        """Returns the question for a new vote, in which "Re-open nominations" is no candidate."""
+        return msgspec.structs.replace(self, candidates=self.candidates | self._unflagged())
+
+    def new_problem(self) -> str | None:
+        """Returns why no new vote may have this valid question, or None."""
+        for each in self._unflagged().values():
+            if not surely_names_nobody(each.name):
+                return (
+                    f"does {each.name!r} reject the candidates, so that seats can stay vacant? Add "
+                    "`none_of_the_above: true` to it, or `false` if it is a real candidate"
+                )
+        return unread_problem(self.contest())
+
+    def _unflagged(self) -> dict[str, Person]:
+        """Returns the options whose names ask for a flag that the file leaves open, with it."""
+        found = {}
+        for id, each in self.candidates.items():
+            person = Person(each) if isinstance(each, str) else each
+            is_open = person.none_of_the_above is UNSET and id != self.rules.default_option
+            if self.seats > 1 and is_open and names_nobody(person.name):
+                found[id] = msgspec.structs.replace(person, none_of_the_above=True)
+        return found
 
 
 class ElectionFile(FileQuestion, kw_only=True):
@@ -183,9 +212,9 @@ class ElectionFile(FileQuestion, kw_only=True):
             or words_problem(self.rules)
         ):
             raise BadFile(problem)
-        quorum = self.rules.quorum
-        if not self.voters and isinstance(quorum, str) and quorum_number(quorum, None) is None:
-            raise BadFile(f"the quorum {quorum} needs a list of voters: add `voters:`")
+        if not self.voters and (rule := rule_that_needs_voters(self.rules)):
+            needed = f"{rule} needs a list of voters: add `voters:`"
+            raise BadFile(unread_problem(definition.contest) or needed)
         return definition
 
 
@@ -221,6 +250,11 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     time_zone: str | None = None
     """The time zone of `opens` and `closes`, such as `Europe/Berlin`, `UTC-5` (whole hours only)
     or `AoE`. The default is the time zone of the machine on which you run `ballot create`."""
+
+    def with_flags(self) -> PaperFile:
+        """Returns the file with `with_flags` of each question."""
+        questions = tuple(question.with_flags() for question in self.questions)
+        return msgspec.structs.replace(self, questions=questions)
 
     def definitions(self, *, can_warn: bool = True) -> dict[str, m.Definition]:
         """Returns the definition of each question by its key, without its `paper`.
@@ -264,13 +298,19 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return found
 
 
-def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFile | PaperFile:
+def read_election_file(
+    path: Path, notes: list[str] | None = None, refusals: list[str] | None = None
+) -> ElectionFile | PaperFile:
     """Reads an election file. Raises BadFile.
 
-    `notes` gets sentences for people about how the file was read.
+    `notes` gets sentences for people about how the file was read. `refusals` gets the faults that
+    only prevent a new vote, and that are otherwise raised.
     """
+    cut: list[str] = []
     try:
-        content = yaml.load(read_text(path, "an election in YAML", notes), _Texts)
+        source = read_text(path, "an election in YAML", notes)
+        content = yaml.load(source, _Texts)
+        cut = [f"{path}:{line}: {problem}" for line, problem in cut_texts(source)]
         file = _converted(content)
         if isinstance(file, ElectionFile):
             file.definition()
@@ -286,13 +326,25 @@ def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFi
         )
         raise BadFile(f"{line}: {error.problem}{colon}") from None
     except (yaml.YAMLError, msgspec.ValidationError) as error:
-        raise BadFile(f"{path}: {' '.join(str(error).split())}; {_SEE_HELP}") from None
+        problem = f"{path}: {' '.join(str(error).split())}; {_SEE_HELP}"
+        raise BadFile(cut[0] if cut else problem) from None
     except RecursionError:
         raise BadFile(f"{path}: is nested too deeply; {_SEE_HELP}") from None
     except (BadFile, FileError, BadTime) as error:
-        raise BadFile(str(error) if str(path) in str(error) else f"{path}: {error}") from None
+        problem = str(error) if str(path) in str(error) else f"{path}: {error}"
+        raise BadFile(cut[0] if cut else problem) from None
+
+    questions = file.questions if isinstance(file, PaperFile) else (file,)
+    of_rules = [
+        f"{path}: {question.title!r}: {why}"
+        for question in questions
+        if (why := question.new_problem())
+    ]
+    if refusals is not None:
+        refusals += [*cut, *of_rules]
+    elif cut or of_rules:
+        raise BadFile([*cut, *of_rules][0])
     if notes is not None:
-        questions = file.questions if isinstance(file, PaperFile) else (file,)
         notes += dict.fromkeys(text for one in questions for text in words_warnings(one.rules))
     return file
 

@@ -16,6 +16,8 @@ from ballot.election import majorities
 from ballot.election.combinations import conflict
 from ballot.election.counting.result import Result, Undecided
 from ballot.election.messages import Definition, Rules
+from ballot.election.method_rules import reads, unread_problem
+from ballot.election.nobody import names_nobody
 from ballot.election.phrases import problem_of
 from ballot.election.validation import (
     ABOUT_CHARS_MAX,
@@ -67,7 +69,14 @@ METHODS = {
 """The counting methods that the form offers, with their labels. The command line has more."""
 SEATS_PROBLEM = later("The number of seats must be a whole number, 1 or more, not “{text}”.")
 CHOICES_PROBLEM = later("The number of choices must be a whole number, 1 or more, not “{text}”.")
-WITH_QUORUM = ("motion", "schulze")
+_OF_PART = {
+    "candidates": ("candidates", "statements", "none", "ordinary"),
+    "answers": ("yes", "no", "abstain"),
+    "seats": ("seats", "bloc"),
+    "choices": ("choices",),
+    "tie": ("tie",),
+}
+"""The fields of `QuestionForm` in each part of the form that only some methods have."""
 
 DRAFT_CHARS_MAX = 200_000
 """The total length of a draft's texts.
@@ -84,11 +93,25 @@ _WITH_WORDS = re.compile(r"more than|of (?:the )?all |members", re.IGNORECASE)
 _BREAKS = re.compile(r"\n{3,}")
 _LINK = re.compile(r"https?://\S")
 _STATEMENT_FIELD = re.compile(r"statement([1-9][0-9]{0,3}):(.+)")
+_ORDINARY_FIELD = re.compile(r"ordinary([1-9][0-9]{0,3}):(.+)")
 _METHOD_FIELD = re.compile(r"method([1-9][0-9]{0,3})")
 
 
 class BadDraft(ValueError):
     """A ballot paper is not complete or not possible; the message says what to change."""
+
+
+def parts_of(method: str) -> list[str]:
+    """Returns the parts of a question's form that a method has. The page hides the others."""
+    is_motion = reads(method, "threshold")
+    has = {
+        "candidates": not is_motion,
+        "answers": is_motion,
+        "seats": method not in ONE_SEAT,
+        "choices": reads(method, "max_choices") or reads(method, "max_ranks"),
+        "tie": method in OFFICERS_DECIDE_TIES,
+    }
+    return [part for part in _OF_PART if has[part]]
 
 
 class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,6 +142,24 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
     """Whether `seats` applies to STAR. Earlier forms hid that field, but sent what was in it."""
     turnout: str = ""
     """Whether `quorum` is the `min_turnout` of an election. In earlier forms, it is a leftover."""
+    ordinary: tuple[str, ...] = ()
+    """The names that are ordinary candidates, although they look like "Re-open nominations"."""
+
+    @property
+    def as_shown(self) -> QuestionForm:
+        """The question without the fields that its method hides.
+
+        A draft keeps them, so that an officer can return to the earlier method.
+        """
+        hidden = _OF_PART.keys() - parts_of(self.method)
+        empty = QuestionForm()
+        return replace(self, **{n: getattr(empty, n) for part in hidden for n in _OF_PART[part]})
+
+    @property
+    def like_nobody(self) -> dict[str, bool]:
+        """Each name such as "Re-open nominations", and whether it gets `none_of_the_above`."""
+        ordinary = {*map(_same_name, self.ordinary)}
+        return {name: _same_name(name) not in ordinary for name in self.names if names_nobody(name)}
 
     @property
     def names(self) -> list[str]:
@@ -180,13 +221,17 @@ def draft_of(form: Mapping[str, str]) -> DraftForm:
     """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ...
 
     `statement2:Ann Lee` has a statement, and `owner2:Ann Lee` can give it to another candidate.
+    `ordinary2:RON` says that RON is an ordinary candidate.
     """
 
     def given(name: str) -> str:
         return form.get(name, "").replace("\r\n", "\n")
 
     statements: dict[int, dict[str, str]] = {}
+    ordinary: dict[int, list[str]] = {}
     for field in form:
+        if found := _ORDINARY_FIELD.fullmatch(field):
+            ordinary.setdefault(int(found[1]), []).append(found[2])
         if (found := _STATEMENT_FIELD.fullmatch(field)) and (text := given(field)):
             texts = statements.setdefault(int(found[1]), {})
             owner = given(f"owner{found[1]}:{found[2]}") or found[2]
@@ -196,6 +241,7 @@ def draft_of(form: Mapping[str, str]) -> DraftForm:
         sent = QuestionForm(
             **{name: given(f"{name}{n}") for name in _texts(QuestionForm())},
             statements=tuple(statements.get(n, {}).items()),
+            ordinary=tuple(ordinary.get(n, ())),
         )
         is_motion = sent.method == "motion"
         rows = CONDITIONS_MAX if is_motion else 0
@@ -222,6 +268,7 @@ def check_size(form: DraftForm) -> None:
     parts = (_texts(form), *map(_texts, form.questions))
     size = sum(len(text) for texts in parts for text in texts.values())
     size += sum(len(name + text) for each in form.questions for name, text in each.statements)
+    size += sum(len(name) for each in form.questions for name in each.ordinary)
     if size > DRAFT_CHARS_MAX:
         text = later(
             "This ballot paper has {n} characters, but the limit is {most}. Shorten it, or move "
@@ -265,7 +312,7 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
 
     several, time_zone = len(form.questions) > 1, form.time_zone or machine_zone()
     questions = []
-    for number, question in enumerate(form.questions, start=1):
+    for number, question in enumerate((each.as_shown for each in form.questions), start=1):
         try:
             title = form.title if not several else ""
             _check_lengths(question)
@@ -307,6 +354,9 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         if form.shares:
             found = {key: replace(each, roll="shares") for key, each in found.items()}
             if problem := next(filter(None, map(definition_problem, found.values())), None):
+                raise BadFile(problem)
+        for each in found.values():
+            if problem := unread_problem(each.contest):
                 raise BadFile(problem)
         return found
     except TooLarge as error:
@@ -356,7 +406,8 @@ def motion_buttons(form: DraftForm) -> dict[int, str]:
         has_seats = question.uses_seats and question.seats.isdecimal()
         seats = int(question.seats[:4]) if has_seats else 1
         too_many = len(form.questions) + len(names) - 1 > QUESTIONS_MAX
-        if question.method != "motion" and 0 < len(names) <= seats and not too_many:
+        can_say_no = question.method == "motion" or any(question.like_nobody.values())
+        if 0 < len(names) <= seats and not (can_say_no or too_many):
             if len(names) <= NAMES_MAX:
                 buttons[number] = say(
                     "Ask yes or no about {names}", names=listing(map(visible, names))
@@ -383,6 +434,15 @@ def with_motions(form: DraftForm, number: int) -> DraftForm:
             about = "\n".join(filter(None, (texts, link)))
             motions.append(QuestionForm(title=title, about=about, quorum=question.min_turnout))
     return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
+
+
+def with_ordinary(form: DraftForm, number: int, name: str) -> DraftForm:
+    """Returns a form in which a name is an ordinary candidate of a question, counted from 1."""
+    questions = tuple(
+        replace(each, ordinary=(*each.ordinary, name)) if place == number else each
+        for place, each in enumerate(form.questions, start=1)
+    )
+    return replace(form, questions=questions)
 
 
 def with_question_moved(form: DraftForm, number: int, *, to: int) -> DraftForm:
@@ -437,23 +497,31 @@ def _question_form(definition: Definition, about: str) -> QuestionForm:
     contest = definition.contest
     rules, one_seat = contest.rules, contest.method in ONE_SEAT
     choices = contest.max_ranks or contest.max_choices
-    own = own_answers(contest)
-    listed = [c for c in contest.candidates if not c.none_of_the_above and not own]
+    candidates = () if contest.method == "motion" else contest.candidates
+    # The form's own option stands in for one whose name would not get the flag back.
+    boxed = [
+        c
+        for c in candidates
+        if c.none_of_the_above and (c.name == NOBODY or not names_nobody(c.name))
+    ]
+    listed = [c for c in candidates if c not in boxed]
+    unflagged = [c.name for c in listed if not c.none_of_the_above and names_nobody(c.name)]
     return QuestionForm(
         title=definition.title,
         about=about,
         method=contest.method,
         seats="1" if one_seat else str(contest.seats),
-        choices=str(choices) if choices else "",
+        choices=str(choices) if choices and "choices" in parts_of(contest.method) else "",
         quorum=str(rules.min_turnout or rules.quorum or "; ".join(rules.quorums or ())),
         turnout="1" if rules.min_turnout else "",
         bloc="1" if contest.method == "star" and contest.seats > 1 else "",
         majority=rules.threshold or rules.majority or "; ".join(rules.majorities or ()),
         candidates="\n".join(f"{c.name} {c.about}" if is_link(c.about) else c.name for c in listed),
         statements=tuple((c.name, c.about) for c in listed if c.about and not is_link(c.about)),
-        none="1" if any(c.none_of_the_above for c in contest.candidates) else "",
+        none="1" if boxed else "",
+        ordinary=tuple(unflagged) if definition.edition else (),  # before, nobody was asked
         tie="1" if rules.tie == "officers" else "",
-        **own,
+        **own_answers(contest),
     )
 
 
@@ -466,8 +534,7 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         raise BadDraft(say("The question is missing."))
 
     is_stv = form.method.startswith("stv")
-    leaves_ties = form.tie and form.method in OFFICERS_DECIDE_TIES  # the form hides it for others
-    if refused := conflict({"shares": by_share, "stv": is_stv, "ties for officers": leaves_ties}):
+    if refused := conflict({"shares": by_share, "stv": is_stv, "ties for officers": form.tie}):
         raise BadDraft(say(refused.advice))
 
     min_turnout = None
@@ -476,15 +543,13 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         form = replace(form, quorum="")
 
     rules: dict[str, Any] = {}
-    if form.method in WITH_QUORUM:
-        majority = "threshold" if form.method == "motion" else "majority"
-        rules = {"quorum": _whole(form.quorum) or None, majority: form.majority or None}
-        if form.method == "motion" and (more := _majorities(form, by_share=by_share)):
-            rules = more
-    elif form.quorum or form.majority:
+    if reads(form.method, "threshold"):
+        plain = {"quorum": _whole(form.quorum) or None, "threshold": form.majority or None}
+        rules = _majorities(form, by_share=by_share) or plain
+    elif form.quorum or form.majority:  # the page shows what is left in them
         text = later("This voting method does not use a quorum or a majority. Clear those fields.")
         raise BadDraft(say(text))
-    if leaves_ties:
+    if form.tie:
         rules["tie"] = "officers"
     rules["min_turnout"] = min_turnout
 
@@ -504,8 +569,6 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
 def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
     """Raises BadDraft if a question has too many candidates."""
     number = len(_lines(form.candidates)) + bool(form.none)
-    if form.method == "motion":  # the form hides its candidates
-        return
     if number > CANDIDATES_MAX:
         text = later("There are {n} candidates, but the limit is {most}. Split the question.")
         raise BadDraft(say(text, n=number, most=CANDIDATES_MAX))
@@ -583,7 +646,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
     """Returns the candidates by id. A line can end with a link."""
     lines = _lines(form.candidates)
     if form.method == "motion":
-        return _answers(form, lines)
+        return _answers(form)
     if not lines:
         raise BadDraft(say("Enter the candidates, one per line."))
     if len(lines) == 1:
@@ -591,7 +654,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
 
     found: dict[str, Person] = {}
     names, untried = set[str](), dict[str, Iterator[str]]()
-    statements = form.statements_by_name
+    statements, like_nobody = form.statements_by_name, form.like_nobody
     for line in lines:
         name, link = _name_and_link(line)
         if not name:
@@ -604,15 +667,12 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         names.add(name.casefold())
         stem = _stem(name)  # the same for all names without Latin letters
         id = next(id for id in untried.setdefault(stem, _ids(stem)) if id not in found)
-        found[id] = Person(
-            name, about=_about(name, statements.get(name, ""), link) or msgspec.UNSET
-        )
+        about = _about(name, statements.get(name, ""), link) or msgspec.UNSET
+        found[id] = Person(name, about=about, none_of_the_above=like_nobody.get(name, False))
     if form.none:
         if NOBODY.casefold() in names:
             text = later("“{name}” appears twice. Remove it from the list.")
             raise BadDraft(say(text, name=NOBODY))
-        if not form.has_one_seat:
-            raise BadDraft(say("“{name}” can only be offered when there is one seat.", name=NOBODY))
         found[id_of_name(NOBODY, found)] = Person(NOBODY, none_of_the_above=True)
     return found
 
@@ -636,14 +696,9 @@ def _same_name(name: str) -> str:
     return " ".join(name.split()).casefold()
 
 
-def _answers(form: QuestionForm, lines: Sequence[str]) -> dict[str, Person]:
-    """Returns the answers to a motion. Their ids are always English, since rules read them.
-
-    Forms of earlier versions have the answers in `lines`, in English, perhaps without "Abstain".
-    """
+def _answers(form: QuestionForm) -> dict[str, Person]:
+    """Returns the answers to a motion. Their ids are always English, since rules read them."""
     given = [form.yes, form.no, form.abstain]
-    if lines and not any(given):
-        return {name.lower(): Person(name) for name in lines}
     names = [" ".join(name.split()) or usual for name, usual in zip(given, ANSWERS, strict=True)]
     if len({name.casefold() for name in names}) < len(names):
         raise BadDraft(say("Two answers are the same."))

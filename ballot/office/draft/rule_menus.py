@@ -125,7 +125,7 @@ def formula_of(name: RuleName, menus: RuleMenus) -> str:
 
 
 def _majority_formula(rows: Sequence[Condition]) -> str:
-    """Returns just the fraction if that is enough, since older nodes can read such a rule."""
+    """Returns just the fraction if that is enough, since that needs a lower feature level."""
     match rows:
         case [Condition(is_more=False, part=part, of="votes")] if not is_half(part):
             return part

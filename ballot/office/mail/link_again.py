@@ -1,4 +1,4 @@
-"""The form "Send me my link again" on the ballot page, at the site of those who run the vote.
+"""The form "I have lost my link", at the site of those who run the vote.
 
 The answer is the same for every address, and the site looks for the address only later. So nobody
 learns from it who is a member. The link goes to the address in the list of members.
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ballot.i18n.language import ENGLISH, speaking
 from ballot.office.clock import now_ms
 from ballot.office.database import Mail, OfficeError, OfficeStore
-from ballot.office.mail.mail_texts import new_mails
+from ballot.office.mail.mail_texts import new_mails, stage_of_vote
 from ballot.office.members.member_list import ADDRESS_CHARS_MAX
 
 WAIT_SECONDS = 2.0
@@ -24,13 +24,17 @@ REQUESTS_MAX = 1_000
 """The most requests within `WAIT_SECONDS`. The site ignores further ones."""
 AGAIN_MS = 3_600_000
 """Each address gets a link at most once in this time."""
+ANY_VOTE = ""
+"""The key of a request from the front page, which names no vote."""
+CLOSED_VOTES_MAX = 3
+"""Such a request is for all votes that have not closed, and for this many of the latest others."""
 
 
 class LinkRequests:
     """Requests of people who have lost their link: the key of the vote, and a mail address.
 
-    `is_known` returns whether this site knows the members of a vote. `send` gets the requests,
-    perhaps in another process, which looks for the addresses.
+    `is_known` returns whether this site can send mails, and knows the members of a vote. `send`
+    gets the requests, perhaps in another process, which looks for the addresses.
     """
 
     def __init__(
@@ -58,10 +62,10 @@ class LinkRequests:
 
 
 def link_requests(store: OfficeStore | None) -> LinkRequests:
-    """Returns the queue of requests, if this process has the officers' database."""
+    """Returns the queue of requests, which needs the officers' database of a site with mail."""
 
     def is_known(key: str) -> bool:
-        return store is not None and store.vote(key) is not None
+        return store is not None and (key == ANY_VOTE or store.vote(key) is not None)
 
     def send(asked: frozenset[tuple[str, str]]) -> None:
         assert store is not None, "only pages of known votes have the form"
@@ -75,19 +79,22 @@ def link_requests(store: OfficeStore | None) -> LinkRequests:
 
 def send_links(store: OfficeStore, asked: Collection[tuple[str, str]], now: int) -> None:
     """Sends each requested link, if its address belongs to a member."""
-    for key in {key for key, _ in asked}:
-        vote = store.vote(key)
-        if vote is None or not vote.sealed or vote.closed_at:
+    votes = [vote for vote in store.votes() if vote.sealed and "link" in stage_of_vote(vote).mails]
+    closed = sorted((vote for vote in votes if vote.closed_at), key=lambda vote: -vote.closed_at)
+    too_old = {vote.key for vote in closed[CLOSED_VOTES_MAX:]}
+    for vote in votes:
+        key = vote.key
+        keys = (key,) if key in too_old else (key, ANY_VOTE)
+        addresses = {address for each, address in asked if each in keys}
+        members = store.members_at(key, addresses) if addresses else []
+        if not members:
             continue
         recent = {
             mail.address.casefold()
-            for mail in store.mails(key)
-            if mail.kind == "link"
-            and mail.state != "outdated"
-            and (mail.state == "waiting" or mail.at > now - AGAIN_MS)
+            for mail in store.link_mails(key)
+            if mail.state != "outdated" and (mail.state == "waiting" or mail.at > now - AGAIN_MS)
         }
-        wanted = {address for each, address in asked if each == key} - recent
-        members = [each for each in store.members(key) if each.link_email.casefold() in wanted]
+        members = [each for each in members if each.link_email.casefold() not in recent]
         mails = dict[tuple[str, str], Mail]()
         for mail in new_mails("link", vote, members, now):
             to = mail.address.casefold(), mail.language

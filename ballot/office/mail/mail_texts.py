@@ -33,13 +33,15 @@ from ballot.i18n.language import (
 )
 from ballot.i18n.numbers import listing, when
 from ballot.installation import current_installation
+from ballot.office.clock import now_ms
 from ballot.office.database import CODE_MARK, Mail, MailKind, Member, StoredVote, hash_text
 from ballot.report.names import visible
 from ballot.report.stages import ABOUT_BALLOTS, WITH_LINKS, Stage, stage_of
 
 TO_NON_VOTERS = ("reminder", "new time")
 PLACEHOLDERS = (
-    *("name", "vote", "link", "second link", "code", "closing time", "contact", "result"),
+    *("name", "vote", "link", "second link", "code"),
+    *("opening time", "closing time", "contact", "result"),
 )
 NO_NAME, NO_CONTACT = later("member"), later("Just reply to this email.")
 SAMPLE = "Sample: "
@@ -48,6 +50,8 @@ HIDDEN = "····-····-····-····"
 
 _MARKED = re.compile(f"{CODE_MARK}(\\d+){CODE_MARK}")
 _LINK = f"(?:{'|'.join(map(re.escape, SECRETS))})"
+_OPENING_LINE = re.compile(r".*\{opening time\}.*\n")
+"""Mailings of earlier versions lack this line."""
 _JOINED = re.compile(rf"(?<=[^ \n]){_LINK}|{_LINK}(?=[^ \n])")
 
 
@@ -63,6 +67,7 @@ REQUIRED_LINES = {
         "If it does not open, vote on the site of another community: {second link}"
     ),
     "code": later("If a page asks for your code: {code}"),
+    "opening time": later("Voting opens: {opening time}."),
     "closing time": later("Voting closes: {closing time}."),
     "contact": later("Questions? {contact}"),
 }
@@ -73,6 +78,7 @@ MAY_VOTE_AGAIN = later(
 )
 """A line in emails about ballots. It is omitted if the email is sent after the close."""
 
+_OPENS = REQUIRED_LINES["opening time"]
 _LINES = "\n".join(REQUIRED_LINES.values())
 _SECRET = later("Do not share this email. Anyone with your link can vote in your place.")
 _NOT_YOU, _QUESTIONS = (
@@ -94,7 +100,7 @@ TEMPLATES: dict[MailKind, Template] = {
     "reminder": _mail(
         later("{vote}: reminder to vote"),
         later("We have not yet received your ballot for “{vote}”. Here is your personal link:"),
-        *("{link}", _LINES, _SECRET),
+        *("{link}", _LINES.replace(f"{_OPENS}\n", ""), _SECRET),
     ),
     "new link": _mail(
         later("{vote}: your new link"),
@@ -155,6 +161,15 @@ TEMPLATES: dict[MailKind, Template] = {
         ),
         _QUESTIONS,
     ),
+    "restored": _mail(
+        later("{vote}: please vote again"),
+        later("The server of “{vote}” was restored from a backup, so recent ballots are missing."),
+        later(
+            "If you or your proxy have voted, please vote again with the same link, even if you "
+            "have a receipt. Only your last ballot counts."
+        ),
+        _QUESTIONS,
+    ),
     "void": _mail(
         later("{vote}: this vote is void"),
         later(
@@ -175,6 +190,19 @@ TEMPLATES: dict[MailKind, Template] = {
 line of these needs an entry in `_EARLIER_LINES`. `MAY_VOTE_AGAIN` must stay: `filled` looks for
 it in waiting emails.
 """
+
+_LINK_AFTER_CLOSE = _mail(
+    TEMPLATES["link"].subject,
+    later(
+        "Someone asked us to resend your link for “{vote}”. Voting has closed, but you can still "
+        "use the link to check your ballot number:"
+    ),
+    "{link}",
+    later("If it does not open, use the site of another community: {second link}")
+    + f"\n{REQUIRED_LINES['code']}\n{_QUESTIONS}",
+    later("Do not share this email."),
+)
+"""Replaces the text of a link that is sent after the close, even if it was requested before."""
 
 _BY_PROXY = later("It was cast with the link that was given to your proxy, {proxy}.")
 _NO_PROXY = later("If you did not appoint a proxy, please tell us: {contact}")
@@ -270,9 +298,10 @@ def _usual_text(kind: MailKind, to: Language, alone: bool, has_proxy: bool = Fal
         return Template(say(english.subject), text)
 
 
-def _offered(names: Iterable[str]) -> list[str]:
-    """Returns the placeholders that can have a value at this site."""
-    return [name for name in names if name != SECOND_LINK or not current_installation().alone]
+def _offered(names: Iterable[str], kind: MailKind = "invitation") -> list[str]:
+    """Returns the placeholders that can have a value at this site, in this kind of email."""
+    empty = {SECOND_LINK: current_installation().alone, "opening time": kind == "reminder"}
+    return [name for name in names if not empty.get(name)]
 
 
 def _translated(line: str) -> str:
@@ -285,10 +314,14 @@ def is_usual(kind: MailKind, template: Template) -> bool:
         "\n".join(_EARLIER_LINES.get(line, line) for line in part.split("\n"))
         for part in (template.subject, template.text)
     )
-    return any(
-        Template(subject, text) == _usual_text(kind, each, alone)
+    usual = (
+        _usual_text(kind, each, alone)
         for each in languages().values()
         for alone in (False, True)  # a server can have become a community since
+    )
+    return any(
+        subject == each.subject and text in (each.text, _OPENING_LINE.sub("", each.text))
+        for each in usual
     )
 
 
@@ -419,7 +452,7 @@ def _with_links(kind: MailKind, template: Template, to: Language) -> Template:
     with speaking(to):
         missing = [
             say(REQUIRED_LINES[x])
-            for x in _offered(REQUIRED_LINES)
+            for x in _offered(REQUIRED_LINES, kind)
             if f"{{{x}}}" not in template.text
         ]
     return Template(template.subject, "\n".join([template.text.rstrip(), *missing, ""]))
@@ -473,6 +506,9 @@ def _written(
         return Template(mail.subject, complete)
 
     present = mail.text.replace(f"\n{say(MAY_VOTE_AGAIN)}\n", "") if vote.closed_at else mail.text
+    is_after_close = mail.kind == "link" and bool(vote.closed_at or vote.counts_slips)
+    if is_after_close:
+        present = "\n".join(map(_translated, _LINK_AFTER_CLOSE.text.split("\n")))
     subject, text = (
         [PLACEHOLDER.split(line) for line in part.splitlines()] for part in (mail.subject, present)
     )
@@ -495,7 +531,11 @@ def _written(
         whose = " (" + say("on behalf of {name}", name=name) + ")" if represents else ""
         subjects.append(f"{' '.join(_filled(subject, content).split())}{whose}")
         if represents:
-            first = say("The link in this email lets you vote on behalf of {name}.", name=name)
+            first = (
+                say("This link is for the ballot of {name}.", name=name)
+                if is_after_close
+                else say("The link in this email lets you vote on behalf of {name}.", name=name)
+            )
             texts.append(f"{first}\n\n{_filled(text, content)}")
         else:
             texts.append(_filled(text, content))
@@ -520,6 +560,12 @@ def stage_of_vote(vote: StoredVote) -> Stage:
     return stage_of("certified" if vote.ended_at else "closed" if vote.closed_at else "open")
 
 
+def opening_time(vote: StoredVote, now: int) -> int:
+    """Returns when a vote opens by itself, or 0 if it has opened or officers will open it."""
+    opens = vote.whole.opens
+    return opens if now < opens and not (vote.opened_early or vote.closed_at) else 0
+
+
 def community_of(vote: StoredVote) -> str:
     """Returns the community whose officers have begun a vote."""
     return vote.key.partition("/")[0].upper()
@@ -531,6 +577,7 @@ def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     closes = vote.closes or whole.closes
     return {
         "vote": one_line(whole.title or vote.key),
+        "opening time": when(opening_time(vote, now_ms()), whole.time_zone),
         "closing time": when(closes, whole.time_zone),
         "contact": one_line(vote.contact) or say(NO_CONTACT),
         "changes": "\n".join(

@@ -35,10 +35,11 @@ def receivers(
 ) -> list[Member]:
     """Returns the recipients of a mailing, without those who already have that email."""
     if kind == "invitation":
+        # An invitation is outdated if its address was marked as wrong, which officers can undo.
         invited = {
             (mail.member, mail.address, mail.code)
             for mail in mails
-            if mail.kind in ("invitation", "new link") and mail.state != "refused"
+            if mail.kind in ("invitation", "new link") and mail.state in ("waiting", "sent")
         }
         return [
             member

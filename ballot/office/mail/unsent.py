@@ -7,7 +7,7 @@ from here, so that they all say the same.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -96,6 +96,23 @@ def for_minutes(store: OfficeStore, vote: StoredVote) -> list[str]:
         members = store.members(vote.key)
         notice = notice_of(store.unsent_invitations(vote.key, members), without_address(members))
     return [text for text in (notice.without_link, notice.printed) if text]
+
+
+def out_of_reach(store: OfficeStore, key: str, members: Sequence[Member]) -> list[Member]:
+    """Returns the members who need a letter: they have no address, or only a wrong one.
+
+    An address is also wrong if the mail server has refused it, and has accepted no link since.
+    """
+    refused = {(mail.member, mail.address) for mail in store.refused_mails(key)}
+    unsent = store.unsent_invitations(key, members) if refused else UnsentInvitations()
+    lacking = unsent.without_link | unsent.printed
+    return [
+        each
+        for each in members
+        if each.code
+        if not each.has_link_address
+        or (each.number in lacking and (each.number, each.link_email) in refused)
+    ]
 
 
 def overdue_invitations(

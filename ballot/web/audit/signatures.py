@@ -55,7 +55,7 @@ GROUP_CHARS = 4
 class SignedCount(msgspec.Struct, frozen=True):
     """A signed count of the election `key`, the status then, and what was counted.
 
-    Older sites sign no `basis`. An export has `restores` beside the counts, not in them.
+    The oldest exports have no `basis`. An export has `restores` beside the counts, not in them.
     """
 
     key: Name

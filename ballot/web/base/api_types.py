@@ -176,7 +176,7 @@ class Community(msgspec.Struct, frozen=True):
     public_key: str | None
     fingerprint: str | None
     events: tuple[str, ...] = ()
-    version: str = "0.1.0"
+    version: str = "unknown"
     level: int = 0
 
 
@@ -184,12 +184,12 @@ class ElectionResult(msgspec.Struct, frozen=True):
     """The result of an election, and how this community counted it.
 
     Older sites have no `basis`, nor do elections with more than 100,000 different ballots.
-    A single server always has `restores`, a site of a cluster only if there were any.
+    Only for a vote of an earlier version does a site of a cluster leave out empty `restores`.
 
     `result` is always as it was signed. If an older rule has decided a tied motion incorrectly,
     `corrected_result` is present, and is the one to use. It is not signed.
 
-    `names` has the name of each candidate by id. It is not signed, and older sites do not send it.
+    `names` has the name of each candidate by id. It is not signed.
     """
 
     key: str

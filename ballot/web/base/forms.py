@@ -12,8 +12,10 @@ names, for forms that number them. One of the type `Form` gets all texts as they
 
 from __future__ import annotations
 
+import base64
+import io
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NewType, TypeAlias
+from typing import Any, NewType, TypeAlias, cast
 from urllib.parse import parse_qs
 
 import msgspec
@@ -37,6 +39,7 @@ FIELDS_MAX = BALLOT_FIELDS_MAX
 NO_NUMBER = -1
 """The value of an `int` field whose text is not a whole number."""
 
+_KEPT_FILE = "kept-file:"
 _READERS: Mapping[object, Callable[[Sequence[str]], object]] = {
     str: lambda sent: sent[0].strip(),
     str | None: lambda sent: sent[0].strip(),
@@ -96,20 +99,48 @@ def values_of(
 
 
 async def read_form[F: msgspec.Struct](request: Request[Any, Any, Any], kind: type[F]) -> F:
-    """Returns the form of a request. Raises ClientException.
-
-    A file counts only if it has a name: browsers also send a field in which none was chosen.
-    """
+    """Returns the form of a request. Raises ClientException."""
     if not any(each.type in (Files, UploadFile | None) for each in msgspec.structs.fields(kind)):
         return as_struct(kind, await form_data(request))
+    return as_struct(kind, *await _with_files(request))
 
+
+async def sent_fields(request: Request[Any, Any, Any]) -> tuple[Form, Files]:
+    """Returns the texts and files of any form. Raises ClientException."""
+    if request.content_type[0] == "multipart/form-data":
+        return await _with_files(request)
+    return await form_data(request), {}
+
+
+async def _with_files(request: Request[Any, Any, Any]) -> tuple[Form, Files]:
+    """A file counts only if it has a name: browsers also send a field in which none was chosen."""
     texts, files = dict[str, list[str]](), Files()
     for name, value in (await request.form()).multi_items():
-        if not isinstance(value, UploadFile):
+        if name.startswith(_KEPT_FILE) and isinstance(value, str):
+            files.setdefault(name.removeprefix(_KEPT_FILE), _KeptFile(value))
+        elif not isinstance(value, UploadFile):
             texts.setdefault(name, []).append(str(value))
         elif value.filename:
             files.setdefault(name, value)
-    return as_struct(kind, texts, files)
+    return texts, files
+
+
+async def file_as_field(name: str, file: UploadFile) -> tuple[str, str]:
+    """Returns the name and text of a hidden field that sends a file again."""
+    content = base64.b64encode(await file.read()).decode()
+    return f"{_KEPT_FILE}{name}", f"{content}:{file.filename}"
+
+
+class _KeptFile(UploadFile):
+    """A file from `file_as_field`. It stays in memory, since Litestar closes only its own files."""
+
+    def __init__(self, text: str) -> None:
+        content, _, self.filename = text.partition(":")
+        self.content_type, self.headers = "application/octet-stream", {}
+        try:
+            self.file = cast(Any, io.BytesIO(base64.b64decode(content)))
+        except ValueError:
+            raise ClientException("This is not a valid file for this page.") from None
 
 
 def post_form(

@@ -8,6 +8,7 @@ wait, and are answered after it. In `ps`, its name ends with `office/pages`.
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from collections import Counter
@@ -20,8 +21,9 @@ import msgspec
 
 import otp
 from ballot.i18n.language import language, later, say, speaking
-from ballot.office.database import office_file
-from ballot.office.mail.link_again import LinkRequests
+from ballot.office.database import OfficeError, office_file
+from ballot.office.mail.link_again import ANY_VOTE, LinkRequests
+from ballot.office.mail.smtp import mail_server
 from ballot.report.html import Site
 from ballot.web.base.guard import BODY_BYTES_MAX
 from ballot.web.base.office_socket import (
@@ -80,8 +82,11 @@ class OfficeProcess:
         self._running = Counter[str]()
         """The number of running requests, by client address."""
         self._votes: Set[str] = frozenset()
+        self._has_mail = False
+        with suppress(OfficeError):  # the process reads the same variables, and logs the mistake
+            self._has_mail = mail_server(os.environ) is not None
         self._links = set[asyncio.Task[None]]()
-        self.link_requests = LinkRequests(lambda key: key in self._votes, self._ask_for_links)
+        self.link_requests = LinkRequests(self._can_send_link, self._ask_for_links)
 
     # ------------------------------------------------------------ the process
 
@@ -141,6 +146,9 @@ class OfficeProcess:
         raise TimeoutError
 
     # ------------------------------------------------------------ links
+
+    def _can_send_link(self, key: str) -> bool:
+        return self._has_mail and (key == ANY_VOTE or key in self._votes)
 
     def _ask_for_links(self, asked: Set[tuple[str, str]]) -> None:
         task = asyncio.create_task(self._send_asked(Asked(frozenset(asked))))

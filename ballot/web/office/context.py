@@ -14,7 +14,7 @@ from litestar.response import Redirect
 from ballot.client import Elections, new_id
 from ballot.cluster.node import link_sites
 from ballot.election.messages import BackupMade, Holder, ReportDownload
-from ballot.i18n.language import language
+from ballot.i18n.language import language, say
 from ballot.office.actions import NoOfficer, OfficerActions, VoteState
 from ballot.office.background import VoteWatcher, run_office
 from ballot.office.clock import now_ms
@@ -24,14 +24,17 @@ from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.mail.unsent import UnsentNotice, unsent_notice
 from ballot.office.paper_ballots import EnteredBoxes
+from ballot.office.steps import Steps
 from ballot.report.html import Site
+from ballot.report.opening_status import CANNOT_SAVE_KEY
 from ballot.web.base.access import OfficeAccess, SignedInOfficer, VoteSnapshot
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.fresh import request_began
 from ballot.web.base.responses import NO_CACHE, go, html
 from ballot.web.base.round_trips import NEAR_SECONDS
 from ballot.web.office import TEMPLATES
-from ballot.web.secret.key_file import has_all_keys
+from ballot.web.secret.key_file import KeyFileError, has_all_keys
+from ballot.web.secret.server_keys import ServerKeys
 
 
 class Office(OfficeAccess):
@@ -54,7 +57,7 @@ class Office(OfficeAccess):
         links = link_sites(self.community, sites) if store else []
         self.urls = [url.rstrip("/") for url in links]
         """The addresses for links: of this site, and of a second one, if any."""
-        self.link_requests = link_requests(store)
+        self.link_requests = link_requests(store if mail else None)
         self.boxes = EnteredBoxes()
         self.passphrases = asyncio.Lock()
         """Each one needs much memory and time: the site computes one after the other."""
@@ -65,8 +68,27 @@ class Office(OfficeAccess):
         is_shared = self._store is not None and has_all_keys(self._store.file.parent)
         return self.reader.installation.one_computer or is_shared
 
+    @cached_property
+    def keys(self) -> ServerKeys:
+        """The keys of the secret votes that this server holds alone. Raises OfficeError."""
+        folder, installation = self.store.file.parent, self.reader.installation
+        return ServerKeys(folder, self.community, installation, store=self.store)
+
+    def unlock(self, token: str) -> bool:
+        """Lets a link restore the keys of secret votes. Returns whether it has restored one."""
+
+        def is_opened(key: str) -> bool:
+            return (known := self.reader.known(key)) is not None and known.closed
+
+        return bool(self.keys.admit(token, is_opened))
+
     async def holders(self) -> tuple[Holder, ...]:
         """Returns who would open the envelopes of a new vote. Raises OfficeError."""
+        if self.reader.installation.alone:
+            try:
+                self.keys.check()
+            except KeyFileError as error:
+                raise OfficeError(say(CANNOT_SAVE_KEY, reason=error)) from None
         return await holders(self.community, self.sites, self.reader.installation)
 
     async def run(self) -> None:
@@ -77,7 +99,12 @@ class Office(OfficeAccess):
 
         if (store := self._store) is not None:
             sender = MailSender(store, self.mail, self.urls) if self.mail else None
-            await run_office(self.reader.loops, store, self.watcher, connect, sender)
+            await run_office(self.reader.loops, store, self.watcher, connect, sender, self.steps)
+
+    @cached_property
+    def steps(self) -> Steps:
+        """Takes each step in all questions of a vote. Raises OfficeError if there is no store."""
+        return Steps(self.store, self.elections)
 
     @cached_property
     def watcher(self) -> VoteWatcher:
@@ -136,7 +163,7 @@ class Visit:
     async def actions(self) -> AsyncIterator[OfficerActions]:
         """Connects to the writers of a sealed vote, with the token of this officer."""
         async with self.office.elections(self.officer.token) as elections:
-            yield OfficerActions(elections, self.vote, self.office.can_read)
+            yield OfficerActions(elections, self.vote, self.office.can_read, self.office.steps)
 
     async def read_state(self) -> VoteSnapshot:
         """Returns what the writers say, and the members as they are now. Raises OfficeError."""

@@ -24,9 +24,10 @@ from litestar.exceptions import NotFoundException
 from ballot.election.candidates import present
 from ballot.election.combinations import conflict
 from ballot.election.messages import Officer
+from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import current, later, say, say_count
 from ballot.office.actions import Missing, NoOfficer
-from ballot.office.database import OfficeError, StoredVote
+from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import (
     BadDraft,
     DraftForm,
@@ -53,6 +54,7 @@ from ballot.web.base.fresh import fresh_read, in_page_time
 from ballot.web.base.responses import go
 from ballot.web.office.archive_page import archived_status, held_text, sealed_status
 from ballot.web.office.context import Office
+from ballot.web.office.unsaved import refused_page
 from ballot.web.office.vote_problems import is_key_lost
 from ballot.web.results.counts import Counts
 
@@ -67,6 +69,7 @@ STEPS = (
 PREPARED = later("Being prepared")
 WITHOUT_KEY = later("Key lost: this vote can only be declared void")
 UNKNOWN = later("No answer in time. Open this vote to check for requests and problems.")
+NOT_FOR_GUESTS = later("Only officers of this community can do this.")
 RANDOM_LETTERS = 12
 """At the end of a key that nobody may guess: 56 bits."""
 _LAST_NUMBER = re.compile(r"-(?=[1-9]\d?$)")
@@ -92,7 +95,10 @@ async def office_home(
     return await _home(office, officer)
 
 
-async def _home(office: Office, officer: SignedInOfficer, problem: str = "") -> Response[Any]:
+async def _home(
+    office: Office, officer: SignedInOfficer, problem: str = "", typed: HomeForm | None = None
+) -> Response[Any]:
+    """Returns the list of votes. `typed` is a refused form, which the officer can correct."""
     votes = [vote for vote in office.store.votes() if officer.sees(vote)]
     officers = office.store.officers()
     statuses = await asyncio.gather(*(_status(office, officer, vote, officers) for vote in votes))
@@ -119,6 +125,7 @@ async def _home(office: Office, officer: SignedInOfficer, problem: str = "") -> 
         rows=rows,
         archived=archived,
         problem=problem,
+        typed=typed or HomeForm(),
         email=office.store.officer_emails().get(officer.name, ""),
         is_guest=officer.only is not None,
         is_home=any(vote.is_home for vote in votes),
@@ -131,7 +138,7 @@ async def _status(
 ) -> str:
     """Returns what the list says about a vote. If an answer is missing, it says that, too."""
     if not vote.sealed:
-        return say(_draft_status(vote, officer.name, officers))
+        return say(_draft_status(office.store, vote, officer.name, officers))
 
     request, is_lost = await asyncio.gather(_asked(office, officer, vote), _is_lost(office, vote))
     status = WITHOUT_KEY if is_lost else sealed_status(office.reader, vote)
@@ -156,7 +163,9 @@ async def _is_lost(office: Office, vote: StoredVote) -> bool | None:
         return None
 
 
-def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> str:
+def _draft_status(
+    store: OfficeStore, vote: StoredVote, officer: str, officers: tuple[Officer, ...]
+) -> str:
     """Returns what a vote needs that is not sealed yet, as one officer sees it."""
     try:
         definitions(vote.paper, vote.key)
@@ -164,6 +173,8 @@ def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...])
         return PREPARED
     if not vote.members_by:
         return PREPARED
+    if vote.secrecy == "secret" and store.member(vote.key, SECRET_BALLOTS_MIN) is None:
+        return PREPARED  # a draft's members are numbered from 1, without gaps
     if may_seal(vote, officer, officers):
         return later("Ready: check and seal it")
     return later("Ready to be sealed")
@@ -219,6 +230,7 @@ async def office_form(
     """Signs in or out, or starts a new vote."""
     if form.token is not None:
         token = form.token.rpartition("#")[2]
+        has_unlocked = office.unlock(token)
         if not token or await officer_of(office, token) is None:
             problem = say(
                 "This link is not valid here. You may have a newer one, or it may be for another "
@@ -226,48 +238,56 @@ async def office_form(
             )
             if office.reader.installation.alone:
                 problem = say("This link is not valid here. Check whether you have a newer one.")
+            if has_unlocked:
+                problem = say(
+                    "This link no longer signs you in, but it has unlocked the key to the "
+                    "envelopes. The ballots can now be counted as usual."
+                )
             return office.page("office_sign_in.html", status=403, problem=problem)
         return sign_in(request, office, token)
     if form.sign_out:
         return sign_in(request, office, "")
-    officer = await signed_in(request, office)
+    try:
+        officer = await signed_in(request, office)
+    except NotSignedIn as error:
+        return await refused_page(request, error)
     if officer.only is not None:
-        return await _home(office, officer, say("Only officers of this community can do this."))
+        return await _home(office, officer, say(NOT_FOR_GUESTS), form)
     if form.email is not None:
         email = mail_address(form.email) if form.email else ""
         if email is None:
             problem = say("“{text}” is not a valid email address.", text=form.email)
-            return await _home(office, officer, problem)
+            return await _home(office, officer, problem, form)
         office.store.set_officer_email(officer.name, email)
         return go("/office")
     title = form.title
     if not title:
-        return await _home(office, officer, say("Give the vote a title."))
+        return await _home(office, officer, say("Give the vote a title."), form)
     reads = current().code  # probably, the members read the same as this officer
     is_usual = reads == (office.language or "en")
     draft = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
         copied = await _vote_to_copy(office, officer, form)
     except OfficeError as error:
-        return await _home(office, officer, str(error))
+        return await _home(office, officer, str(error), form)
     if copied is not None:
         draft = msgspec.structs.replace(_present_draft(copied), title=title, opens="", closes="")
         if form.run_off:
             if refused := conflict({"shares": copied.paper.shares, "run-off": True}):
-                return await _home(office, officer, say(refused.advice))
+                return await _home(office, officer, say(refused.advice), form)
             if not (questions := await _run_off(office, counts, copied)):
                 problem = say(
                     "There is nothing to hold a run-off for: no seat in this vote was decided by "
                     "lot or left undecided."
                 )
-                return await _home(office, officer, problem)
+                return await _home(office, officer, problem, form)
             draft = msgspec.structs.replace(draft, questions=questions)
     before = office.store.members(copied.key) if copied and form.members else []
     if form.proxies != "copy":
         before = [msgspec.structs.replace(member, proxy=None) for member in before]
     # The others were removed, or nobody has agreed to add them.
     members, ended = carried_over([m for m in before if m.code or not (m.old_codes or m.offers)])
-    key, by = _new_key(office, title), officer.name
+    key, by = new_key(office, title), officer.name
     vote = StoredVote(key=key, paper=draft, contact=draft.contact, paper_by=by, ended_proxies=ended)
     with office.store.change():
         office.store.save(msgspec.structs.replace(vote, members_by=by) if members else vote)
@@ -311,13 +331,16 @@ def _present_draft(vote: StoredVote) -> DraftForm:
         if key in vote.candidates:
             (now,) = form_of([present(sealed, vote.candidates[key])]).questions
             questions[place] = msgspec.structs.replace(
-                questions[place], candidates=now.candidates, statements=now.statements
+                questions[place],
+                candidates=now.candidates,
+                statements=now.statements,
+                none=now.none,
             )
     secret = "1" if vote.secrecy == "secret" and not vote.paper.shares else ""
     return msgspec.structs.replace(vote.paper, questions=tuple(questions), secret=secret)
 
 
-def _new_key(office: Office, title: str) -> str:
+def new_key(office: Office, title: str) -> str:
     """Returns a free key. It never ends like `board-2`, which is a question of `board`.
 
     On a site that lists no votes, only who has the link knows the key: nobody can guess it.

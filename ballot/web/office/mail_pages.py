@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from litestar import Response, get
+from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 from litestar.params import FromQuery
@@ -22,6 +22,7 @@ from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.mail import mailings
 from ballot.office.mail.mail_texts import (
     Template,
+    can_get,
     filled,
     has_links,
     is_usual,
@@ -35,15 +36,16 @@ from ballot.office.mail.mail_texts import (
 from ballot.office.mail.mailings import Kind
 from ballot.office.mail.rate_limit import seconds_for
 from ballot.office.mail.smtp import members_of
-from ballot.office.mail.unsent import STATES, would_be_late
+from ballot.office.mail.unsent import STATES, out_of_reach, would_be_late
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
 from ballot.web.base.access import VOTE_PATH, CheckedOfficer, SignedInOfficer
 from ballot.web.base.forms import ButtonForm, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.restores import restore_notice
+from ballot.web.base.restores import last_restore, restore_notice
 from ballot.web.office.context import Office, Visit
+from ballot.web.office.unsaved import keeping_form
 
 PATH = f"{VOTE_PATH}/mail"
 SHOWN_MAX = 300
@@ -93,6 +95,7 @@ async def _page(
     to: str = "",
     problem: str = "",
     done: str = "",
+    address: str | None = None,
 ) -> Response[Any]:
     office, store, vote = visit.office, visit.store, visit.vote
     members, mails = store.members(vote.key), store.mails(vote.key)
@@ -109,11 +112,15 @@ async def _page(
         kinds=_kinds(view),
         stage=stage_of(view.status),
         mail=template,
+        is_own=not is_usual(kind, template),
+        address=(mail_address(vote.contact) or "") if address is None else address,
         to=to,
         spoken=_spoken(vote, members),
         placeholders=placeholders(),
         receivers=number,
-        without=sum(bool(m.code) and (not m.email or m.wrong) for m in members),
+        without=sum(bool(m.code) and not can_get(kind, m) for m in members)
+        if kind == "result"
+        else len(out_of_reach(store, vote.key, members)),
         counts=Counter(mail.state for mail in mails),
         has_server=office.mail is not None,
         per_hour=office.mail.per_hour if office.mail else 0,
@@ -170,13 +177,20 @@ async def mail_page(
 
 @post_form(PATH, MailForm, UPLOAD_BYTES_MAX)
 async def mail_form(
-    visit: NamedDependency[Visit], form: NamedDependency[MailForm]
+    request: Request[Any, Any, Any], visit: NamedDependency[Visit], form: NamedDependency[MailForm]
 ) -> Response[Any]:
     """Sends a sample to the officer, or the mail to everybody who should get it."""
     if not visit.vote.sealed:
         return visit.go()
+    return await keeping_form(request, visit, _press(visit, form))
+
+
+async def _press(visit: Visit, form: MailForm) -> Response[Any]:
     view = await visit.office.ask(visit.officer, visit.vote)
     kind = _kind(visit, view, form.kind)
+    if form.action == "restored":
+        usual = usual_text(kind, language(visit.vote.paper.language))
+        return await _page(visit, view, kind, usual, done=await _ask_to_vote_again(visit, view))
     template = Template(form.subject, form.text.replace("\r\n", "\n") + "\n")
     to = _known(form.to)
     problem = done = ""
@@ -184,7 +198,28 @@ async def mail_form(
         done = await _send(visit, view, kind, template, to, form)
     except OfficeError as error:
         problem = str(error)
-    return await _page(visit, view, kind, template, to, problem=problem, done=done)
+    return await _page(visit, view, kind, template, to, problem, done, form.address)
+
+
+async def _ask_to_vote_again(visit: Visit, view: VoteState) -> str:
+    """Tells all members about the last restore, once. Returns a sentence on what was done.
+
+    The site does not do so by itself, since a restore may only be a test.
+    """
+    store, vote = visit.store, visit.vote
+    found = await last_restore(visit.office.reader, vote.sealed)
+    if found is None or not view.is_before_close:
+        return say("Nobody needs this email at the moment.")
+    restore, _ = found
+    with store.change():  # so two officers do not send the same mails
+        mails = store.mails(vote.key)
+        told = {mail.member for mail in mails if mail.kind == "restored" and mail.at >= restore.at}
+        others = (member for member in store.members(vote.key) if member.number not in told)
+        new = new_mails("restored", vote, others, max(now_ms(), restore.at))
+        store.add_mails(new)
+    if not new:
+        return say("There is nobody left to send this email to at the moment.")
+    return say_count(len(new), "{n} email has been queued.", "{n} emails have been queued.")
 
 
 async def _send(

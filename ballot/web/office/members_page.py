@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import csv
-import io
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container
 from contextlib import suppress
 from typing import Any
+from urllib.parse import urlencode
 
 import msgspec
 from litestar import Request, Response, get
@@ -17,10 +16,8 @@ from litestar.exceptions import ClientException
 from litestar.params import FromQuery
 
 from ballot.election.messages import InvalidateBallot, ValidateBallot
-from ballot.files.sheets.cells import without_formulas
 from ballot.files.sheets.decimals import AmbiguousNumber
-from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
-from ballot.i18n.language import languages, later, say, speaking
+from ballot.i18n.language import languages, later, say
 from ballot.i18n.numbers import exact, whole_number
 from ballot.office.actions import LOOK_AGAIN, VoteState, mark
 from ballot.office.database import (
@@ -32,30 +29,27 @@ from ballot.office.database import (
     without_address,
 )
 from ballot.office.draft.form import limit_of
-from ballot.office.mail.mail_texts import can_get, language_for, link_of
-from ballot.office.mail.unsent import notice_of, overdue_invitations
-from ballot.office.member_changes import Click, MemberChanges
+from ballot.office.mail.unsent import notice_of, out_of_reach, overdue_invitations
+from ballot.office.member_changes import HAS_NEW_LINK, Click, MemberChanges, Unconfirmed, turn_of
 from ballot.office.members.duplicates import added_twice
-from ballot.office.members.proxies import refreshed
 from ballot.office.members.search import find_members
 from ballot.office.members.share_column import one_share
 from ballot.report.action_words import REVEALS_BALLOT
-from ballot.report.html import safe
-from ballot.report.names import printable
 from ballot.report.shares import votes
-from ballot.report.stages import STAGES
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Texts, post_form, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.responses import NO_CACHE, download
-from ballot.web.office import TEMPLATES
-from ballot.web.office.context import Office, Visit
-from ballot.web.office.list_page import Pagination, list_page, new_list
+from ballot.web.office.context import Visit
+from ballot.web.office.letters import letters, table
+from ballot.web.office.list_page import ROWS_MAX, Pagination, list_page, new_list
 from ballot.web.office.new_list import ListForm, ShareColumn, read_list
+from ballot.web.office.unsaved import keeping_form, sealed_meanwhile
 
-WIDTHS = (28, 32, 24, 60, 60)
-"""Of the columns in the table of links, in characters."""
+ASKING = {"new-link": later("Issue a new link"), "add": later("Add members")}
+"""The buttons that can lead to a page with their consequences."""
 _NUMBER = re.compile(r"member(\d{1,9})")
+_MARK = re.compile(r"(.*?)(?:_(\d{1,9}))?", re.DOTALL)
+"""The value of a member's checkbox: the mark of the ballots, and the number of old links."""
 
 
 class MembersForm(ButtonForm, frozen=True):
@@ -68,7 +62,18 @@ class MembersForm(ButtonForm, frozen=True):
     share: str = ""
     language: str = ""
     returned: bool = False
+    shown: str | None = None
     texts: Texts = msgspec.field(default_factory=dict)
+
+    def click(self) -> Click:
+        """Returns the request with the selected members."""
+        marks, old_links = {}, {}
+        for name, value in self.texts.items():
+            if (number := _NUMBER.fullmatch(name)) and (parts := _MARK.fullmatch(value)):
+                marks[int(number[1])] = parts[1]
+                if parts[2]:
+                    old_links[int(number[1])] = int(parts[2])
+        return Click(self.id, self.seen, self.reason, marks, self.returned, old_links, self.shown)
 
 
 class LinksForm(msgspec.Struct, frozen=True):
@@ -86,35 +91,52 @@ class MemberRow(msgspec.Struct, frozen=True):
     state: str
     mark: str
     votes: str
-    problem: str = ""
+    problem: str
+    is_selected: bool
 
 
 async def _members_page(
     visit: Visit,
-    find: str = "",
     problem: str = "",
     form: MembersForm | None = None,
+    *,
     page: int = 1,
     added: int = 0,
+    action: str = "",
+    changed: Container[int] = (),
 ) -> Response[Any]:
-    """The list after sealing. A refused `form` is there again, apart from the chosen members.
+    """The list after sealing. A `form` that has changed nothing is there again, as it was sent.
 
-    From the place `added` on, the page warns about members who may be listed twice.
+    From the place `added` on, the page warns about members who may be listed twice. It reports
+    what the button `action` has done to the `changed` members.
     """
-    vote = visit.vote
+    vote, form = visit.vote, form or MembersForm()
     view, members = await visit.read_state()
+    click = form.click()
+    # To select a member again who has just got a new link would invite the click that replaces it.
+    selected = {m.number for m in members if m.number in click.marks and not click.has_lost_link(m)}
+    matches = await asyncio.to_thread(find_members, form.find, members)
     answers = {(m.member, m.address): m.answer for m in visit.store.refused_mails(vote.key)}
     wrong = say("Marked as wrong")
     found = [
         (member, wrong if member.wrong else answers.get((member.number, member.email)))
-        for member in await asyncio.to_thread(find_members, find, members)
+        for member in (
+            *(m for m in members if m.number in selected),
+            *(m for m in matches if m.number not in selected),
+        )
     ]
     unsent = overdue_invitations(
         visit.store, vote.key, view.without_ballot(members), has_opened=view.has_opened
     )
     without_link = unsent.without_link
-    if not find:  # those with a problem come first, then those who may only have to wait
-        found.sort(key=lambda each: (not each[1], each[0].number not in without_link))
+    if not form.find:  # those with a problem come first, then those who may only have to wait
+        found.sort(
+            key=lambda each: (
+                each[0].number not in selected,
+                not each[1],
+                each[0].number not in without_link,
+            )
+        )
     requests = view.request_ids
     new = {m.number for m in members if 0 < added <= m.number and (m.code or m.request in requests)}
     pages = Pagination.of(len(found), page)
@@ -122,28 +144,58 @@ async def _members_page(
         MemberRow(
             member,
             _state(member, view),
-            mark(view, member),
+            f"{mark(view, member)}_{len(member.old_codes)}",
             exact(votes(member.share)) if member.share else "",
             problem or (say("Invitation not sent") if member.number in without_link else ""),
+            member.number in selected,
         )
         for member, problem in found[pages.rows]
     ]
+    is_invited = bool(action) and visit.store.has_mail(vote.key, "invitation")
+    done = {m.number: _done(action, m, is_invited) for m in members if m.number in changed}
+    with_new_link = [number for number in done if done[number] and action in ASKING]
+    own = {each.id for each in view.requests if each.gist.actor == visit.officer.name}
     return visit.page(
         "office_members.html",
         view=view,
         rows=rows,
         total=len(found),
         pages=pages,
-        find=find,
         unsent=notice_of(unsent, view.without_ballot(without_address(members))),
         proxies=any(member.proxy for member in members),
+        has_wrong=any(member.wrong for member in members),
         open=view.status in ("sealed", "open"),
         can_judge=view.status == "closed" and vote.secrecy == "named",
         reveals=say(REVEALS_BALLOT),
         twice=added_twice(members, new) if new else [],
+        done=[text for text in done.values() if text],
+        to_print=" ".join(map(str, with_new_link)),
+        is_asked=any(member.request in own for member in members),
         problem=problem,
-        typed=form or MembersForm(),
+        typed=form,
     )
+
+
+def _done(action: str, member: Member, is_invited: bool) -> str:
+    """Says what a button has done to a member, or nothing if the member does not show that."""
+    name = member.name or member.email
+    match action:
+        case "new-link" if member.code and member.old_codes:
+            text = say(HAS_NEW_LINK, name=name)
+        case "add" if member.code:
+            text = say("{name} has been added.", name=name)
+        case "remove" if member.old_codes and not member.code:
+            return say("{name} has been removed.", name=name)
+        case "wrong" if member.wrong:
+            return say("No more links will be sent to {address}.", address=member.email)
+        case "right" if member.email and not member.wrong:
+            return say("Links can be sent to {address} again.", address=member.email)
+        case _:
+            return ""
+    if not member.has_link_address:
+        return f"{text} {say('There is no email address to send the link to.')}"
+    sent = say("The link will be sent to {address}.", address=member.link_email)
+    return f"{text} {sent}" if is_invited else text
 
 
 def _state(member: Member, view: VoteState) -> str:
@@ -166,10 +218,13 @@ async def members_page(
     page: FromQuery[int] = 1,
     read: FromQuery[str] = "",
     added: FromQuery[int] = 0,
+    done: FromQuery[str] = "",
+    to: FromQuery[str] = "",
 ) -> Response[Any]:
     """The list of members, or the place to add it. `read` is the revision of the page before."""
     if visit.vote.sealed:
-        return await _members_page(visit, page=page, added=added)
+        changed = {number for each in to.split("-") if (number := whole_number(each))}
+        return await _members_page(visit, page=page, added=added, action=done, changed=changed)
     if read and whole_number(read) != visit.vote.revision:
         return list_page(visit, say(LOOK_AGAIN))
     return list_page(visit, page=page)
@@ -181,28 +236,57 @@ async def members_form(
 ) -> Response[Any]:
     """Takes a new list before sealing; after it, changes single members."""
     if visit.vote.sealed:
+        if (page := await sealed_meanwhile(request)) is not None:
+            return page
         form = await read_form(request, MembersForm)
-        if form.action == "find":  # names do not belong into an address
-            return await _members_page(visit, form.find)
-        try:
-            async with visit.actions() as actions:
-                changes = MemberChanges(visit.store, actions, visit.vote)
-                added = await _change(visit.store, changes, visit.vote, form)
-        except OfficeError as error:
-            return await _members_page(visit, form.find, str(error), form)
-        if added and added_twice(visit.store.members(visit.vote.key), added):
-            return visit.go(f"/members?added={min(added)}")
-        return visit.go("/members")
+        return await keeping_form(request, visit, _press(visit, form))
     return await new_list(visit, await read_form(request, ListForm))
+
+
+async def _press(visit: Visit, form: MembersForm) -> Response[Any]:
+    """Answers a button after sealing: with a refusal, a question, or a report."""
+    if form.action in ("find", "back"):  # names do not belong into an address
+        return await _members_page(visit, form=form)
+    key = visit.vote.key
+    try:
+        async with turn_of(key), visit.actions() as actions:
+            changes = MemberChanges(visit.store, actions, visit.vote)
+            before = {member.number: member.code for member in visit.store.members(key)}
+            added = await _change(visit.store, changes, visit.vote, form)
+    except OfficeError as error:
+        return await _members_page(visit, str(error), form)
+    except Unconfirmed as question:
+        view, _ = await visit.read_state()
+        fields = {name: text for name, text in form.texts.items() if name != "action"}
+        return visit.page(
+            "office_member_change.html",
+            action=form.action,
+            button=say(ASKING[form.action]),
+            consequences=question.consequences,
+            needs_two=view.needs_two,
+            fields=fields | {"shown": question.shown},
+        )
+
+    members, click = visit.store.members(key), form.click()
+    if form.action in ("wrong", "right"):
+        changed = [*click.marks]
+    else:  # nobody, while the request waits for another officer
+        changed = [
+            each.number
+            for each in members
+            if each.code != before.get(each.number, "") or click.has_lost_link(each)
+        ]
+    query = {"done": form.action, "to": "-".join(map(str, changed[:ROWS_MAX]))} if changed else {}
+    if added and added_twice(members, added):
+        query["added"] = f"{min(added)}"
+    return visit.go(f"/members?{urlencode(query)}" if query else "/members")
 
 
 async def _change(
     store: OfficeStore, changes: MemberChanges, vote: StoredVote, form: MembersForm
 ) -> set[int]:
-    """Carries out a button after sealing. Returns the places of new members. Raises OfficeError."""
-    chosen = filter(None, map(_NUMBER.fullmatch, form.texts))
-    marks = {int(match[1]): form.texts[match[0]] for match in chosen}
-    click = Click(form.id, form.seen, form.reason, marks, form.returned)
+    """Carries out a button. Returns the places of new members. Raises OfficeError, Unconfirmed."""
+    click = form.click()
     match form.action:
         case "new-link":
             if form.language and form.language not in languages():
@@ -236,11 +320,14 @@ async def _change(
             await changes.judge(click, InvalidateBallot)
         case "valid":
             await changes.judge(click, ValidateBallot)
-        case "wrong":
-            _, known = await changes.read_state()
-            members = [m for m in known if m.number in marks]
-            store.save_members(vote.key, [msgspec.structs.replace(m, wrong=True) for m in members])
-            store.save_members(vote.key, refreshed(store.members(vote.key)))
+        case "wrong" | "right":
+            if form.address or form.name or form.share:
+                text = later(
+                    "To save the new details, select “Issue a new link”. Otherwise, clear them "
+                    "first."
+                )
+                raise OfficeError(say(text))
+            changes.mark_addresses(click, wrong=form.action == "wrong")
         case _:
             raise ClientException(say("This page has no such button."))
     return set()
@@ -253,10 +340,9 @@ async def _change(
 async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm]) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""
     office, vote = visit.office, visit.vote
+    only = {*form.only.split()}
     members = [
-        member
-        for member in _who(visit.store, vote.key, form.who)
-        if not form.only or str(member.number) in form.only.split()
+        m for m in _who(visit.store, vote.key, form.who) if not only or f"{m.number}" in only
     ]
     try:
         if not vote.sealed:
@@ -274,23 +360,11 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
         return await _members_page(visit, problem=str(error))
     with suppress(OfficeError):  # a full disk must not keep members from their links
         visit.store.note_printed(vote.key, members)
-    urls = {}
-    for member in members:
-        query = language_for(member, vote, link=True).query
-        links = [link_of(member, vote, url, member.code, query) for url in office.urls]
-        urls[member.number] = links
     if form.form == "letters":
-        return await asyncio.to_thread(_letters, office, vote, members, urls)
-    rows = _table(members, urls)
-    if office.reader.installation.alone:  # there is no second link
-        rows = [row[:-1] for row in rows]
-    if form.form == "workbook":
-        content = await asyncio.to_thread(workbook, rows, WIDTHS)
-        return download(content, f"{vote.key}-links.xlsx", MEDIA_TYPE, NO_CACHE)
-    text = io.StringIO()
-    csv.writer(text, lineterminator="\r\n").writerows(rows)
-    table = f"\ufeff{text.getvalue()}"  # Excel needs the mark
-    return download(table, f"{vote.key}-links.csv", "text/csv; charset=utf-8", NO_CACHE)
+        return await asyncio.to_thread(letters, office, vote, members)
+    return await asyncio.to_thread(
+        table, office, vote, members, as_workbook=form.form == "workbook"
+    )
 
 
 def _who(store: OfficeStore, key: str, who: str) -> list[Member]:
@@ -300,47 +374,7 @@ def _who(store: OfficeStore, key: str, who: str) -> list[Member]:
         unsent = store.unsent_invitations(key, members)
         numbers = unsent.without_link | unsent.printed
         return [member for member in members if member.number in numbers]
-    return [member for member in members if who == "all" or not can_get("invitation", member)]
-
-
-def _table(members: Sequence[Member], urls: Mapping[int, Sequence[str]]) -> list[list[str]]:
-    rows = [["name", "email", "code", "link", "second link"]]
-    for member in members:
-        name = f"{member.name} ({member.proxy.name} votes)" if member.proxy else member.name
-        given = [without_formulas(printable(cell)) for cell in (name, member.link_email)]
-        rows.append([*given, member.code, *(*urls[member.number], "")[:2]])
-    return rows
-
-
-def _letters(
-    office: Office, vote: StoredVote, members: Sequence[Member], urls: Mapping[int, Sequence[str]]
-) -> Response[Any]:
-    import segno
-
-    # To look for the best of eight masks takes four times as long. For random links, the first one
-    # is as easy to read.
-    codes = {
-        number: segno.make(links[0], error="m", micro=False, mask=0).svg_inline(
-            omitsize=True, border=2
-        )
-        for number, links in urls.items()
-    }
-    whole = vote.whole
-    letters = []
-    for member in members:
-        with speaking(language_for(member, vote, link=True)):
-            closes = STAGES["open"].sentence(vote.closes or whole.closes, whole.time_zone)
-            letter = TEMPLATES.fill(
-                "office_letter.html",
-                vote=vote,
-                title=vote.paper.title,
-                closes=closes,
-                member=member,
-                addresses=[url.partition("#")[0] for url in urls[member.number]],  # to type
-                code=safe(codes[member.number]),
-            )
-            letters.append(safe(letter))
-    return office.page("office_letters.html", vote=vote, letters=letters)
+    return members if who == "all" else out_of_reach(store, key, members)
 
 
 ROUTES = (members_page, members_form, links)

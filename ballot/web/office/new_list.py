@@ -20,6 +20,7 @@ from litestar.exceptions import ClientException
 from ballot.election.messages import VOTE
 from ballot.files.lists.people import COLUMNS_MAX, People, PersonRow, read_people, weight_columns
 from ballot.files.reading import FileError
+from ballot.files.sheets.sheet import FIRST_ROWS, TooManyRows
 from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError
 from ballot.office.members.columns import check_uses, with_uses
@@ -55,14 +56,13 @@ class NewList(msgspec.Struct, frozen=True):
     """The members of a list, and how many lines have them.
 
     `hidden` has those whose rows a spreadsheet does not show. `shared` is about lines with several
-    people, and `notes` say what else may surprise.
+    people.
     """
 
     members: Sequence[Member]
     lines: int
     hidden: Sequence[Member]
     shared: Sequence[str]
-    notes: Sequence[str]
 
     def doubt(self, asked: str = "") -> DoubtfulRows | None:
         """Returns what to ask next. `asked` says what the last question was about."""
@@ -71,7 +71,7 @@ class NewList(msgspec.Struct, frozen=True):
                 number, "{n} hidden row: leave it out?", "{n} hidden rows: leave them out?"
             )
             return DoubtfulRows("hidden", question, self.hidden)
-        if asked not in ("total", "owners") and (found := totals(self.members)):
+        if asked not in ("total", "owners", "list") and (found := totals(self.members)):
             text = later(
                 "“{name}” does not look like a name. Is it the total at the bottom of the list?"
             )
@@ -135,14 +135,18 @@ def _unpacked(text: str) -> People:
     return People(Path("list"), table.headings, tuple(rows), table.hidden)
 
 
-def table_of(content: bytes, name: str, notes: list[str]) -> People:
-    """Returns the table in a file. `notes` gets sentences about the file. Raises OfficeError."""
+def table_of(content: bytes, name: str) -> People:
+    """Returns the table in a file. Raises OfficeError."""
     suffix = Path(name).suffix[:10] or ".csv"
     with tempfile.TemporaryDirectory(prefix="ballot-") as folder:  # only its owner may read it
         file = Path(folder, f"list{suffix}")
         file.write_bytes(content)
         try:
-            return read_people(file, notes, by_share=True)
+            # Titles and headings are rows, too.
+            return read_people(file, by_share=True, rows_max=MEMBERS_MAX + FIRST_ROWS)
+        except TooManyRows:
+            text = later("This list is too long. A vote can have at most {most} members.")
+            raise OfficeError(say(text, most=MEMBERS_MAX)) from None
         except FileError as error:
             reason = str(error).replace(f"{file}: ", "It ").replace(f"{file}:", "Line ")
             raise OfficeError(say("This list cannot be read. {reason}", reason=reason)) from None
@@ -157,7 +161,7 @@ def read_list(
     present: Sequence[Member] = (),
 ) -> NewList:
     """Reads a file with a list: see `table_of` and `list_of`."""
-    people = table_of(content, name, notes).as_known((each.name, each.email) for each in present)
+    people = table_of(content, name).as_known((each.name, each.email) for each in present)
     return list_of(people, notes, proxies_max, shares, present)
 
 
@@ -180,12 +184,12 @@ def list_of(
     if (number := len(present) + len(people.people)) > MEMBERS_MAX:
         text = later("With this list, the vote would have {n} members, but the limit is {most}.")
         raise OfficeError(say(text, n=number, most=MEMBERS_MAX))
-    about_members = list[str]()
     members = [
         msgspec.structs.replace(member, number=after + member.number)
-        for member in with_languages(people, members_of(people, about_members, repeats=repeats))
+        for member in with_languages(people, members_of(people, repeats=repeats))
     ]
-    valid = [member for member in present if member.code]
+    is_sealed = any(member.code or member.old_codes for member in present)
+    valid = [member for member in present if member.code or not is_sealed]
     members = with_proxies(people, members, proxies_max, valid, repeats=repeats)
     if shares is not None:
         members = with_shares(people, members, shares.column, shares.decimal)
@@ -201,7 +205,7 @@ def list_of(
         notes.append(say(text))
     lines, hidden = [person.line for person in people.people], people.hidden or ()
     unseen = [member for member, line in zip(members, lines, strict=True) if line in hidden]
-    return NewList(members, len(set(lines)), unseen, shared_lines(people), about_members)
+    return NewList(members, len(set(lines)), unseen, shared_lines(people))
 
 
 class ListForm(msgspec.Struct, frozen=True):
@@ -210,9 +214,16 @@ class ListForm(msgspec.Struct, frozen=True):
     The `answer` to a question comes with what was `asked`, the numbers of the `doubtful` members,
     and each `note` about the file. Each `owner` is the number of the first of several lines that
     are one member. `table` is the list as it was uploaded, and `use` says what its columns are.
+
+    - action: "add" if the list is for the end of the saved one. With an answer, `text` has both
+    - guessed: whether the encoding of the file was a guess
+    - is_saved: whether the saved list of this `revision` is an earlier reading of the same file
     """
 
     revision: int = NO_NUMBER
+    action: str = ""
+    guessed: bool = False
+    is_saved: bool = False
     list: UploadFile | None = None
     text: Verbatim = Verbatim("")
     share_column: str = ""

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Response, get
+from litestar import Request, Response, get
+from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 
 from ballot.client import new_id
@@ -20,7 +21,7 @@ from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.local_time import zone_label
 from ballot.i18n.numbers import listing, when, whole_number
-from ballot.office.actions import VoteState, mark
+from ballot.office.actions import LOOK_AGAIN, VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.member_changes import Click, MemberChanges
@@ -30,13 +31,11 @@ from ballot.office.paper_ballots import (
     Ballots,
     box_content,
     check_box,
-    from_field,
     number_of,
     takes_totals,
-    to_field,
     with_uploaded,
 )
-from ballot.office.paper_table import PaperTable
+from ballot.office.paper_table import PaperTable, Upload
 from ballot.office.small_box import (
     COUNT_FOLDED,
     PARTLY_MARKED,
@@ -55,6 +54,7 @@ from ballot.web.office.box_words import BoxWords
 from ballot.web.office.buttons import closing_time
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
+from ballot.web.office.unsaved import keeping_form
 from ballot.web.office.vote_problems import is_key_lost
 
 PATH = f"{VOTE_PATH}/slips"
@@ -80,7 +80,7 @@ class PaperBallotsForm(ButtonForm, frozen=True):
     """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables.
 
     `in_person` is sent in place of `member` if a member takes the ballot despite having a proxy.
-    A table always leads to a `preview`. After it, `texts` also has the ballots that were read.
+    A table always leads to a `preview`. After it, `texts` also has each `Upload`.
     A box that is set aside has `folded` ballots, and can move the time at which voting `closes`.
     """
 
@@ -121,6 +121,60 @@ class BoxQuestion(msgspec.Struct, frozen=True):
     needs_table: bool
     has_sums: bool
     has_withdrawals: bool
+
+
+class BoxEntries:
+    """An officer's typed numbers and uploads for the box. A refusal shows them all again.
+
+    `fields` are those of the next form, and `uploads` the tables by the number of their question.
+    """
+
+    def __init__(self, texts: Texts) -> None:
+        self.fields = {name: texts[name] for name in texts if name not in ("action", "preview")}
+        self.uploads: dict[int, Upload] = {}
+
+    def totals(self, question: BoxQuestion) -> dict[str, str]:
+        """Returns the texts in the fields for the totals of a question."""
+        return {
+            id: self.fields.get(f"total{question.number}.{id}", "") for id, _ in question.totals
+        }
+
+    async def read(self, vote: StoredVote, view: VoteState, files: Files) -> None:
+        """Reads all tables, new and earlier ones. Only then raises OfficeError for any problem."""
+        problems = []
+        for question in _questions(vote, view):
+            try:
+                await self._read(vote, view, question, files.get(f"table{question.number}"))
+            except (JobError, OfficeError) as error:
+                problems.append(str(error))
+        if problems:
+            raise OfficeError("\n".join(problems))
+
+    async def _read(
+        self, vote: StoredVote, view: VoteState, question: BoxQuestion, file: UploadFile | None
+    ) -> None:
+        number, key = question.number, [*vote.sealed][question.number - 1]
+        sealed, changes = vote.sealed[key], view.questions[key].candidates
+        earlier = self.fields.pop(f"read{number}", "")
+        if upload := Upload.of_field(earlier, sealed, changes):
+            self.uploads[number] = upload  # it stays if the new file cannot be read
+        if file is not None:
+            table = file.filename, await file.read(), sealed, changes, vote.paper.language
+            upload = Upload(file.filename, await jobs.run(paper_table, *table), changes)
+            self.uploads[number] = upload
+        if upload is None:
+            if earlier:
+                text = later("Choose a spreadsheet with the ballots for “{title}”.")
+                raise OfficeError(f"{say(LOOK_AGAIN)} {say(text, title=sealed.title)}")
+            return
+
+        prefilled = self.fields.get(f"prefilled{number}", "")
+        typed, self.fields[f"prefilled{number}"] = with_uploaded(
+            present(sealed, changes), self.totals(question), upload.table.totals, prefilled
+        )
+        self.fields |= {f"total{number}.{id}": text for id, text in typed.items()}
+        if upload.table.totals:  # they are in the fields now, where officers can correct them
+            del self.uploads[number]
 
 
 def _state(view: VoteState, member: Member) -> str:
@@ -211,6 +265,7 @@ async def _page(
     handed: Member | None = None,
     again: str = "",
     typed: Mapping[str, str] | None = None,
+    uploads: Mapping[int, Upload] | None = None,
 ) -> Response[Any]:
     vote = visit.vote
     view, members = await visit.read_state()
@@ -241,6 +296,7 @@ async def _page(
         zone=zone_label(vote.whole.time_zone),
         voting_again=yet_to_vote_again(view, members),
         typed=typed or {},
+        uploads=uploads or {},
         handed=handed,
         lost_key=lost_key_notice() if await is_key_lost(visit.office, vote) else "",
         problem=problem,
@@ -257,29 +313,47 @@ async def paper_ballots_page(visit: NamedDependency[Visit]) -> Response[Any]:
 
 @post_form(PATH, PaperBallotsForm, UPLOAD_BYTES_MAX)
 async def paper_ballots_form(
-    visit: NamedDependency[Visit], form: NamedDependency[PaperBallotsForm]
+    request: Request[Any, Any, Any],
+    visit: NamedDependency[Visit],
+    form: NamedDependency[PaperBallotsForm],
 ) -> Response[Any]:
     """Marks a member who votes on paper, or enters what was in the box."""
-    problem = again = ""
     if not visit.vote.sealed:
         return visit.go()
+    return await keeping_form(request, visit, _press(visit, form))
+
+
+async def _press(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
     if await is_key_lost(visit.office, visit.vote):
         return await _page(visit)
     value = form.in_person or form.member
+    problem = ""
+    again = ""
+    entries = BoxEntries(form.texts)
     try:
         if value is not None:
             member = await _mark(visit, value, form.seen, in_person=bool(form.in_person))
             return await _page(visit, handed=member)
-        if form.action == "count":
-            return await _count(visit, form)
+        if form.action in ("count", "correct"):
+            view, members = await visit.read_state()
+            await entries.read(visit.vote, view, form.files)
+            if form.action == "count":
+                return await _count(visit, form, view, members, entries)
         if form.action == "set-aside":
             return await _set_aside(visit, form)
-    except BoxTooSmall as error:
-        return await _page(visit, problem=str(error), typed={"folded": form.box})
     except OfficeError as error:
         problem = str(error)
         again = (value or "").rpartition(" ")[2]
-    return await _page(visit, find=form.find, problem=problem, again=again, typed=form.texts)
+        if isinstance(error, BoxTooSmall):
+            entries.fields["folded"] = form.box
+    return await _page(
+        visit,
+        find=form.find,
+        problem=problem,
+        again=again,
+        typed=entries.fields,
+        uploads=entries.uploads,
+    )
 
 
 async def _mark(visit: Visit, value: str, seen: str, *, in_person: bool) -> Member:
@@ -307,10 +381,15 @@ async def _set_aside(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
     return visit.go("/slips")
 
 
-async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
+async def _count(
+    visit: Visit,
+    form: PaperBallotsForm,
+    view: VoteState,
+    members: Sequence[Member],
+    entries: BoxEntries,
+) -> Response[Any]:
     """Enters the ballots of all questions, or shows how uploads were read. Raises OfficeError."""
     office, officer, vote = visit.office, visit.officer, visit.vote
-    view, members = await visit.read_state()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
         raise OfficeError(say(PARTLY_MARKED, names=listing(half[:5])))
     if not (questions := _questions(vote, view)):
@@ -322,36 +401,16 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
         raise BoxTooSmall(f"{say(NEEDS['slips'])} {say(SET_ASIDE)}")
     given = [whole_number(each, DIGITS_MAX) for each in form.given.split()]
     if len(given) != len(keys) or None in given:
-        raise OfficeError(
-            say("Something has changed since you opened this page. Check it and try again.")
-        )
+        raise OfficeError(say(LOOK_AGAIN))
     ballots: dict[str, Ballots] = {}
     totals: dict[str, Totals] = {}
     tables: dict[str, PaperTable] = {}
-    fields = {name: text for name, text in form.texts.items() if name not in ("action", "preview")}
     for question in questions:
         key = keys[question.number - 1]
-        sealed, file = vote.sealed[key], form.files.get(f"table{question.number}")
-        ids = [id for id, _ in question.totals]
-        typed = {id: form.texts.get(f"total{question.number}.{id}", "") for id in ids}
-        candidates = view.questions[key].candidates
-        standing = present(sealed, candidates)
-        read: Ballots = ()
-        if file is not None:
-            table = file.filename, await file.read(), sealed, candidates, vote.paper.language
-            try:
-                tables[key] = await jobs.run(paper_table, *table)
-            except JobError as error:
-                raise OfficeError(str(error)) from None
-            read = tables[key].ballots
-            fields[f"read{question.number}"] = to_field(read)
-            prefilled = fields.get(f"prefilled{question.number}", "")
-            typed, prefilled = with_uploaded(standing, typed, tables[key].totals, prefilled)
-            fields[f"prefilled{question.number}"] = prefilled
-            fields |= {f"total{question.number}.{id}": text for id, text in typed.items()}
-        elif checked := fields.get(f"read{question.number}"):
-            read = from_field(checked)
-        ballots[key], sums = box_content(standing, box, typed, read)
+        sealed, upload = vote.sealed[key], entries.uploads.get(question.number)
+        tables[key] = upload.table if upload else PaperTable(())
+        read, standing = tables[key].ballots, present(sealed, view.questions[key].candidates)
+        ballots[key], sums = box_content(standing, box, entries.totals(question), read)
         if sums:
             totals[key] = sums
         if question.needs_table and not read and sum(number for number, _ in ballots[key]) < box:
@@ -374,11 +433,12 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
                     )
                     more = f"{more} {say(way_out)}"
                 raise OfficeError(f"{say(NEEDS[kind])} {more}")
-    if tables or form.preview:
+    if form.files or form.preview:
         previews = []
         for key, found in ballots.items():
             words = BoxWords(with_names(vote.sealed[key], view.questions[key].candidates))
-            previews.append(words.preview(found, tables.get(key, PaperTable(())), totals.get(key)))
+            previews.append(words.preview(found, tables[key], totals.get(key)))
+        fields = entries.fields | {f"read{n}": each.field for n, each in entries.uploads.items()}
         return visit.page("office_box_preview.html", view=view, previews=previews, fields=fields)
     if not view.waits(CountSlips):  # a writer can record the box, and never answer
         office.boxes.enter(vote.key, officer.name, ballots, totals)

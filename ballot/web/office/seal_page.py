@@ -8,8 +8,10 @@ from typing import Any
 from litestar import Response
 
 from ballot.client import Elections
-from ballot.cluster.versions import PAPER_TOTALS, SMALL_BOX
+from ballot.cluster.versions import EDITION, PAPER_TOTALS, SMALL_BOX
+from ballot.election.edition import with_edition
 from ballot.election.messages import Definition, ElectionClosed, Holder
+from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import when
@@ -30,7 +32,7 @@ from ballot.office.draft.seal_warnings import (
     namesake_sentence,
     same_title,
 )
-from ballot.office.members.duplicates import listed_twice
+from ballot.office.members.duplicates import listed_twice, without_emails
 from ballot.office.members.owners import counted_twice
 from ballot.office.members.proxies import by_proxy
 from ballot.office.members.share_column import total
@@ -50,7 +52,7 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
     plain = say_count(len(members), "{n} member", "{n} members")
     found, missing, warnings = list[Definition](), "", list[str]()
     try:
-        found = [*definitions(vote.paper, vote.key).values()]
+        found = [*map(with_edition, definitions(vote.paper, vote.key).values())]
     except BadDraft as error:
         missing = str(error)
     if found:
@@ -84,10 +86,12 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
         missing=missing,
         members="" if not members else total(members) if vote.paper.shares else plain,
         twice=listed_twice(members),
+        no_emails=without_emails(members),
         proxies=by_proxy(members),
         officers=[each.name for each in officers],
         sealers=[each.name for each in officers if may_seal(vote, each.name, officers)],
         secret=vote.secrecy == "secret",
+        is_too_small=vote.secrecy == "secret" and len(members) < SECRET_BALLOTS_MIN,
         one_computer=say(texts.ONE_COMPUTER) if office.has_all_keys else "",
         problem=problem,
     )
@@ -121,16 +125,8 @@ async def seal(visit: Visit, revision: int) -> None:
     office, officer, vote = visit.office, visit.officer, visit.vote
     async with office.elections(office.token) as cluster, office.elections(officer.token) as own:
         if not vote.sealed:
-            opening, small_box, totals = await _ask_communities(office, cluster, vote)
-            vote = freeze(
-                office.store,
-                vote.key,
-                revision,
-                officer.name,
-                opening,
-                small_box=small_box,
-                paper_totals=totals,
-            )
+            opening, rules = await _ask_communities(office, cluster, vote)
+            vote = freeze(office.store, vote.key, revision, officer.name, opening, **rules)
 
         round_trip = office.reader.round_trips.longest(office.reader.nodes)
         await create(office.store, vote, cluster, own, round_trip)
@@ -138,8 +134,8 @@ async def seal(visit: Visit, revision: int) -> None:
 
 async def _ask_communities(
     office: Office, cluster: Elections, vote: StoredVote
-) -> tuple[tuple[Holder, ...], bool, bool]:
-    """Returns the holders of a draft, and whether it gets the rules `small_box` and `paper_totals`.
+) -> tuple[tuple[Holder, ...], dict[str, bool]]:
+    """Returns the holders of a draft, and which of the optional rules of `freeze` it gets.
 
     Raises OfficeError.
     """
@@ -155,7 +151,9 @@ async def _ask_communities(
     opening = asyncio.create_task(holders())
     small_box = asyncio.create_task(gets(SMALL_BOX, is_wanted=is_secret))
     totals = asyncio.create_task(gets(PAPER_TOTALS, is_wanted=can_use_totals(vote)))
-    await asyncio.gather(checked, opening, small_box, totals, return_exceptions=True)
+    edition = asyncio.create_task(can_read(cluster, EDITION))
+    rules = {"small_box": small_box, "paper_totals": totals, "edition": edition}
+    await asyncio.gather(checked, opening, *rules.values(), return_exceptions=True)
 
     checked.result()  # an old version explains more than a missing key
-    return opening.result(), small_box.result(), totals.result()
+    return opening.result(), {name: task.result() for name, task in rules.items()}

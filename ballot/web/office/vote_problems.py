@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -19,6 +19,8 @@ from ballot.office.communities import other_key, public_key
 from ballot.office.database import StoredVote
 from ballot.report.names import question_titles
 from ballot.report.opening_status import (
+    CANNOT_SAVE_KEY,
+    KEY_IS_LOCKED,
     KEY_IS_LOST,
     ONLY_VOID,
     OpeningStatus,
@@ -31,7 +33,7 @@ from ballot.web.base.cluster_reader import KnownElection, opening_of
 from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.office.context import Office
 from ballot.web.results.counts import Counts
-from ballot.web.secret.key_file import KeyFile, KeyFileError, keys_file
+from ballot.web.secret.key_file import KeyFileError, is_key_named
 
 KEY_SECONDS_MAX = 1.0
 """How long the page waits for the key of a site, beyond the time on the network."""
@@ -54,7 +56,7 @@ async def broken_rules(office: Office, counts: Counts, vote: StoredVote) -> list
 
 
 async def is_key_lost(office: Office, vote: StoredVote) -> bool | None:
-    """Returns whether nobody can open the envelopes of some question, as after a restore.
+    """Returns whether nobody can open the envelopes of some question, not even with a link.
 
     None: it is unknown, because no copy answers.
     """
@@ -71,10 +73,28 @@ async def _has_lost_key(office: Office, known: KnownElection) -> bool | None:
         return False
     if (opening := await opening_of(office.reader, known)) is None:
         return None
-    file = keys_file(office.store.file.parent, office.community)
-    with suppress(KeyFileError), closing(KeyFile(file)) as keys:  # the log of the site says why
-        return keys.has_lost_key(known.key, office.community, opening)
+    with suppress(KeyFileError):  # the log of the site says why
+        return is_key_named(opening) and office.keys.state(known.key) == "missing"
     return False
+
+
+def _is_locked(office: Office, key: str) -> bool:
+    with suppress(KeyFileError):
+        return office.keys.state(key) == "locked"
+    return False
+
+
+def _locked_key(office: Office, view: VoteState) -> str:
+    """Says why this officer's visit has not restored the key of some question, or nothing."""
+    waiting = [key for key, each in view.questions.items() if each.status in NEEDS_KEYS]
+    if not any(_is_locked(office, key) for key in waiting):
+        return ""
+    if office.keys.problem:
+        return say(CANNOT_SAVE_KEY, reason=office.keys.problem)
+    advice = say(
+        "Your current link cannot unlock it. Open your earlier link, or ask another officer."
+    )
+    return f"{say(KEY_IS_LOCKED)} {advice}"
 
 
 async def site_keys(office: Office, round_trip: float = 0.0) -> dict[str, str]:
@@ -96,6 +116,7 @@ async def changed_key(
 ) -> str:
     """Says which community cannot do its part in a secret vote, because it was set up anew.
 
+    On a single server, it also says that the key is locked.
     `keys` are those of `site_keys`, if the caller has them.
     """
     if vote.secrecy != "secret" or view.status not in NEEDS_KEYS:
@@ -109,6 +130,8 @@ async def changed_key(
         "the other three sites. Otherwise, declare the vote void."
     )
     if any(map(only_holder, vote.sealed.values())):
+        if not problem:
+            return _locked_key(office, view)
         what_now = say(ONLY_VOID)
     return f"{problem} {what_now}" if problem else ""
 
@@ -135,6 +158,8 @@ async def _question_status(office: Office, key: str, status: Status) -> OpeningS
     if status == "sealed":
         community = waits_for_key(opening)
         return OpeningStatus(missing_key_notice(community)) if community else None
+    if opening.alone and _is_locked(office, key):
+        return OpeningStatus(say(KEY_IS_LOCKED), alone=True)
     if known.stats.status not in ("opening", "closed"):  # it lacks the last ballots
         return OpeningStatus(say("The list of ballots is being recorded."), alone=opening.alone)
     progress, step = opening_status(opening, known.stats.casted_ballots), present_step(opening)

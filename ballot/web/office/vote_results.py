@@ -53,9 +53,14 @@ class QuestionResult(msgspec.Struct, frozen=True):
     has_recount: bool = False
 
     @property
+    def has_open_tie(self) -> bool:
+        """Whether officers have yet to decide a tie."""
+        return any(not tie.winners for tie in self.ties)
+
+    @property
     def needs_attention(self) -> bool:
         """Whether something comes before declaring the result final."""
-        return bool(self.problem) or any(not tie.winners for tie in self.ties)
+        return bool(self.problem) or self.has_open_tie
 
 
 async def vote_results(

@@ -18,6 +18,13 @@ from ballot.election.paper_ballots import box_number
 from ballot.election.waiting import ends_with
 from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaking
 from ballot.office.actions import Request, VoteState
+from ballot.office.consequences import (
+    CANNOT_WITHDRAW,
+    TOO_FEW_BALLOTS,
+    TOO_FEW_MEMBERS,
+    lacks_ballots,
+    leaves_too_few,
+)
 from ballot.office.database import Member, StoredVote
 from ballot.office.members.duplicates import added_twice
 from ballot.office.small_box import COUNT_FOLDED, SET_ASIDE, box_problem
@@ -26,6 +33,9 @@ from ballot.report.box_numbers import combined_box_line, question_box_lines
 from ballot.report.names import question_titles, visible
 from ballot.report.shares import votes
 from ballot.web.office.box_words import BoxWords, without_invalid
+
+_LAST = (m.ValidateElection, m.InvalidateElection)
+"""These requests end the others, such as those that decide ties, and so stand below them."""
 
 
 class Box(msgspec.Struct, frozen=True):
@@ -91,7 +101,8 @@ def waiting_requests(
     `officers` are those that this site has saved.
     """
     words = _Words(vote, view, members, officers)
-    requests = [(each, each.in_words(vote.whole.time_zone, words.sealed)) for each in view.requests]
+    ordered = sorted(view.requests, key=lambda each: isinstance(each.gist, _LAST))
+    requests = [(each, each.in_words(vote.whole.time_zone, words.sealed)) for each in ordered]
     found = []
     for request, text in requests:
         action, details = request.gist, words.details(request)
@@ -173,12 +184,22 @@ class _Words:
                     if problem := box_problem(self._view, action.box, action.closes, now):
                         return problem
                 case m.WithdrawCandidate() if is_secret and status.status == "open":
-                    return say("A candidate cannot withdraw once a secret vote has opened.")
+                    return say(CANNOT_WITHDRAW)
+                case m.CloseElection() if lacks_ballots(self._vote, self._view):
+                    return say(TOO_FEW_BALLOTS)
+                case m.RemoveVoters() if self._leaves_too_few(action):
+                    return say(TOO_FEW_MEMBERS)
                 case m.RemoveVoters() if self._has_voted_since(key, action):
                     return say("Someone on this list has voted since then.")
                 case m.SendMails() if not self._is_saved(action):
                     return say("This site does not have this email, so it cannot send it.")
         return ""
+
+    def _leaves_too_few(self, action: m.RemoveVoters) -> bool:
+        if action.replacements:
+            return False
+        removed = [self._codes[each][1] for each in action.credentials if each in self._codes]
+        return leaves_too_few(self._vote, self._view, self._members, removed)
 
     def _has_voted_since(self, key: str, action: m.RemoveVoters) -> bool:
         for hashed, seen in zip(action.credentials, action.ballots or (), strict=False):
@@ -266,6 +287,9 @@ class _Words:
                     if member.proxy and owner and owner.keeps_proxy:
                         proxy = visible(member.proxy.name)
                         facts.append(say("{name} votes for this member.", name=proxy))
+                    elif member.proxy:
+                        proxy = visible(member.proxy.name)
+                        facts.append(say("{name} will no longer vote for this member.", name=proxy))
             old = member.share if member else 0
             share = shares.get(hashed, old)
             if share != old:

@@ -99,9 +99,9 @@ def for_generators(part: Any) -> Any:
         case {"type": [*types]} if "array" in types:
             part.setdefault("items", {})
     values = part.get("enum", [part.get("const")])
-    if "string" in part.get("type", ()) and any(values):
+    if any(values):
         closed = {name: part.pop(name) for name in ("enum", "const") if name in part}
         part["x-today"] = closed
-        today = ", ".join(filter(None, values))
+        today = ", ".join(str(each) for each in values if each)
         part["description"] = f"Current values: {today}. Later versions may add others."
     return part

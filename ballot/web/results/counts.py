@@ -16,7 +16,7 @@ from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
 from ballot.report.bars import Bars
 from ballot.report.names import with_usual_answers
-from ballot.report.opening_status import lost_key_notice
+from ballot.report.opening_status import KEY_IS_LOCKED, lost_key_notice
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
 from ballot.report.stages import AFTER_CLOSE, RELOADING, STAGES, stage_of
@@ -338,8 +338,10 @@ class Counts:
             known.winners = msgspec.msgpack.encode(self._won[known.key])
             self._reader.remember(known)
         signed = SignedCount(known.key, status, counted.count, counted.basis)
-        # A single server also signs that there was no restore, so that removing the note shows.
-        if counted.restores and (counted.restores.events or self._reader.installation.alone):
+        # A site also signs that there was no restore, so that removing the note shows. For votes
+        # of the first edition, only a single server does.
+        is_due = known.sealed.edition or self._reader.installation.alone
+        if counted.restores and (counted.restores.events or is_due):
             signed = msgspec.structs.replace(signed, restores=counted.restores)
         wait = self._seconds_to_wait(known, counted)
         if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
@@ -376,6 +378,8 @@ def closed(known: KnownElection) -> KnownElection:
     """Returns an election that has a public result. Raises NoResult for others."""
     if known.stats.status == "voided":
         raise NoResult(STAGES["void"].public)
+    if known.is_locked and known.stats.status == "opening":
+        raise NoResult(KEY_IS_LOCKED)
     if not known.closed:
         raise NoResult(
             stage_of("opening").public if known.stats.status == "opening" else AFTER_CLOSE

@@ -13,7 +13,9 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import present, without
 from ballot.election.counting.result import Result
-from ballot.election.messages import Definition
+from ballot.election.counting.vacancies import vacancy_options
+from ballot.election.messages import Contest, Definition
+from ballot.election.nobody import names_nobody
 from ballot.election.redraw import Redraw, has_lots
 from ballot.election.rules import ballots_counted
 from ballot.files.dataset import counted
@@ -60,9 +62,21 @@ def ballot_file(
     ballots, changes = ballots_counted(log.election), log.election.candidates
     definition = present(log.definition, changes)
     pairs = tuple((n, without(choice, changes.withdrawn)) for choice, n in ballots.items())
-    names = {id: printable(name.full) for id, name in candidate_names(definition.contest).items()}
     write = ballots_csv if file == "ballots.csv" else ballots_blt
-    return write(definition, pairs, names).encode()
+    return write(definition, pairs, names_in_files(definition.contest)).encode()
+
+
+def names_in_files(contest: Contest) -> dict[str, str]:
+    """Returns the name of each candidate for CSV and BLT files.
+
+    These have no rules. So an option that can leave several seats vacant gets a name by which
+    `ballot count` knows that it has to ask.
+    """
+    names = {id: printable(name.full) for id, name in candidate_names(contest).items()}
+    for id in vacancy_options(contest):
+        if not names_nobody(names[id]):
+            names[id] = f"None of the above: {names[id]}"
+    return names
 
 
 def rcvis_file(definition: Definition, answer: bytes) -> bytes:

@@ -15,8 +15,9 @@ from litestar.exceptions import NotFoundException
 from ballot.files.export.archive import EXPORTS, VOTE, VOTE_FORMAT
 from ballot.report.rcvis import has_rcvis
 from ballot.web.audit.log_jobs import run_nearest
-from ballot.web.audit.signatures import SignedCount, signatures_fit
+from ballot.web.audit.signatures import SignedCount, restores_fit, signatures_fit
 from ballot.web.base import jobs
+from ballot.web.base.api_types import Restores
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
@@ -86,9 +87,7 @@ class Exports:
         if others is not None:
             answers = await others.ask(known.key, known.stats.version, again=True)
             counts = signed_counts(known.key, result, answers)
-            # The officers' process has no key. It exports what its site has counted and signed.
-            if isinstance(own := answers.get(result.count.community), SignedCount):
-                restores = own.restores
+            restores = _signed_restores(result, answers, counts)
         wanted = known.key, file, result.count.log, tuple(counts.items())
         asked = file, result.count.hash, counts, self._reader.installation.alone, restores
         return await self._files.get(
@@ -111,6 +110,28 @@ class Exports:
     async def _result(self, known: KnownElection) -> Counted:
         self.admit(known)
         return await self._counts.result(self._counts.closed(known))
+
+
+def _signed_restores(
+    own: Counted, others: Mapping[str, SignedCount | str], counts: Mapping[str, SignedCount | str]
+) -> Restores | msgspec.UnsetType:
+    """Returns the list of restores for an export: a signed one if any, preferably this site's.
+
+    The officers' process has no key, so `others` has the answer of its own site too.
+    """
+    if own.restores and own.restores.signature:
+        return own.restores
+    for name in sorted(others, key=lambda name: name != own.count.community):
+        answer, count = others[name], counts[name]
+        if isinstance(answer, str) or isinstance(count, str):
+            continue
+        if name == own.count.community:
+            return answer.restores
+        agrees = count.count.hash == own.count.hash
+        restores = answer.restores
+        if agrees and restores and restores.community == name and restores_fit(count, restores):
+            return restores
+    return own.restores
 
 
 def signed_counts(

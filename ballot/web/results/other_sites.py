@@ -204,7 +204,7 @@ class OtherSites:
 def _is_other_log(own: Counted, other: OtherCount) -> bool:
     """Returns whether two counts have other ballots, voters or changes. `lot` covers the log.
 
-    Older sites do not say it.
+    A count without `basis` does not say it.
     """
     if own.basis is UNSET or other.basis is UNSET:
         return False

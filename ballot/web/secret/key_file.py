@@ -3,8 +3,8 @@
 The keys are in `envelopes-CA.sqlite`, beside the file of the officers. Anyone who has this file
 before the result is final, and also that of a community of the other pair, can connect voters with
 choices. So only its owner may read it, the site deletes keys as soon as possible, and backups
-should leave it out: the other community of the pair has the keys, too. A single server has the only
-key. Its backups leave it out all the same, since they would open ballots for ever.
+should leave it out: the other community of the pair has the keys, too. A single server has only
+its notes here, and its keys in another such file: see `server_keys`.
 """
 
 from __future__ import annotations
@@ -82,6 +82,11 @@ def has_all_keys(disk_dir: Path) -> bool:
     return len([*disk_dir.glob(keys_file(Path(), "*").name)]) > 1
 
 
+def is_key_named(opening: Opening) -> bool:
+    """Returns whether the log has a public key. Its private key was saved before that."""
+    return any(opening.step(name).public for name in STEPS)
+
+
 def _beginnings(opening: Opening) -> dict[Step, str]:
     """Returns the name under which each step that has begun is noted. A recovery can repeat it."""
     return {step: f"began {step} {at}" for step in STEPS if (at := opening.step(step).since)}
@@ -125,6 +130,11 @@ class KeyFile:
         assert kept is not None
         return kept
 
+    def put(self, election: str, name: str, content: bytes) -> None:
+        """Saves something with this name, in place of what was kept."""
+        with self._change():
+            self._run("insert or replace into kept values (?, ?, ?)", election, name, content)
+
     def first_time(self, election: str, name: str) -> float:
         """Returns when it was first called with this name, in seconds since 1970."""
         return float(self.first(election, name, lambda: b"%f" % time.time()))
@@ -137,14 +147,6 @@ class KeyFile:
     def has_key(self, election: str) -> bool:
         """Returns whether the private key of an election is here, without reading it."""
         return bool(self._run("select 1 from kept where election = ? and name = 'key'", election))
-
-    def has_lost_key(self, election: str, community: str, opening: Opening) -> bool:
-        """Returns whether nobody can open envelopes for which this community alone made a key.
-
-        A key is saved before the log names it, and is deleted only when the vote has ended.
-        """
-        is_made = any(opening.step(name).public for name in STEPS)
-        return opening.holders == (community,) and is_made and not self.has_key(election)
 
     def definition_differs(self, election: str, definition: Definition) -> bool:
         """Returns whether this community has made its key for another definition than this one."""
@@ -173,12 +175,13 @@ class KeyFile:
         """Returns the elections of which something is kept."""
         return [key for (key,) in self._run("select distinct election from kept")]
 
-    def forget(self, election: str) -> None:
-        """Deletes everything about an election. Its old bytes are overwritten with zeros."""
+    def forget(self, election: str, name: str = "") -> None:
+        """Deletes one thing about an election, or all. The old bytes are overwritten with zeros."""
         with self._change():
             # Rows that SQLite has moved can leave copies in the unused part of a page. Only
             # emptying the table overwrites whole pages.
-            others = self._run("select * from kept where election != ?", election)
+            query = "select * from kept where election != ? or ? not in ('', name)"
+            others = self._run(query, election, name)
             self._run("delete from kept")
             self._db.executemany("insert into kept values (?, ?, ?)", others)
 

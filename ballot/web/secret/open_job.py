@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -27,10 +28,11 @@ class Opened(msgspec.Struct, frozen=True):
     contents: list[bytes] = []
 
 
-def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
+def open_envelopes(log: AuditedLog, step: Step, notes: Path, keys: Path | None = None) -> Opened:
     """Opens envelopes, if they are those that this community has opened before, or the first.
 
-    `keys` is the file with the private key, which therefore passes through no other process.
+    `notes` is the community's `KeyFile`. It has the private key, unless that is in the file `keys`.
+    So the key passes through no other process.
     """
     key, opening = log.copy.key, log.election.opening
     # Without the last envelopes, it would report other ones for ever.
@@ -41,7 +43,7 @@ def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
     envelopes, refused = log.box.envelopes(step)
     digest = part_hash([envelope for envelope, _ in envelopes])
     try:
-        file = KeyFile(keys)
+        file = KeyFile(notes)
         if file.definition_differs(key, log.definition):
             raise JobError("this community created its key for a different vote")
         file.note_steps(key, opening)
@@ -50,6 +52,9 @@ def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
         if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:
             refused = "others"  # two lists that differ by one ballot would show this ballot
         private = file.get(key, "key")
+        if private is None and keys is not None:
+            with closing(KeyFile(keys)) as working:
+                private = working.get(key, "key")
     except KeyFileError as error:
         raise JobError(str(error)) from None
     if refused:

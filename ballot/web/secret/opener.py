@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import (
 )
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections
-from ballot.cluster.versions import REPORT_OF_BALLOTS, ask_site, level_of
+from ballot.cluster.versions import ask_site
 from ballot.election import messages as m
 from ballot.election.envelopes import SUITE, parts_of
 from ballot.election.opening import (
@@ -42,7 +42,8 @@ from ballot.election.state import Opening, StepState
 from ballot.i18n.language import say
 from ballot.installation import CallAddress, current_installation
 from ballot.office.communities import CANNOT_CHECK, other_key
-from ballot.report.opening_status import KEY_IS_LOST
+from ballot.previous_release import ALL_NEW
+from ballot.report.opening_status import KEY_IS_LOCKED, KEY_IS_LOST
 from ballot.timeouts import scaled
 from ballot.web.audit.audited_log import Audited
 from ballot.web.audit.log_jobs import LogIsBroken, audited, broken_text, run_nearest
@@ -56,11 +57,13 @@ from ballot.web.secret.key_file import (
     KeyFileError,
     encoded,
     has_all_keys,
+    is_key_named,
     load_key,
     new_key,
     public_part,
 )
 from ballot.web.secret.open_job import CLOSED_EARLY, Opened, open_envelopes
+from ballot.web.secret.server_keys import KeyState, ServerKeys
 
 POLL_SECONDS = 0.5
 """The pause between two polls of all secret elections."""
@@ -76,8 +79,6 @@ AT_ONCE_MAX = 2
 KEPT_SECONDS = 90 * 86_400
 """Keys are deleted so long after the close, also if nobody has declared the result final, or
 after a failed audit."""
-ALL_NEW = "all sites audit"
-"""In the key file: no site was older when the keys of this vote were made."""
 
 
 class MessageError(Exception):
@@ -96,13 +97,14 @@ class Opener:
         """`sites` are the addresses of the sites of all communities, by name."""
         self._reader, self._signer, self._file = reader, signer, file
         self._name = reader.community
+        self._own = ServerKeys(file.file.parent, self._name, reader.installation, notes=file)
+        self._usable = set[str]()
+        """The keys that were found since the last poll, so that no ballot page waits for a file."""
         calls = {} if reader.installation.alone else reader.installation.calls(sites)
         self._sites = {name: url for name, url in calls.items() if name != self._name}
         self._keys = {self._name: signer.community.public_key or ""}
         """The public keys that the sites have shown last, without those that did not answer."""
         self._keys_at = float("-inf")
-        self._older = set[str]()
-        """The sites that could not read a report that names its ballots, at their last answer."""
         self._lists: dict[tuple[str, m.Step, int], Opened] = {}
         """What was in the envelopes, by election, step, and the time at which the step began. After
         a recovery, the log can have other envelopes, and the step begins again."""
@@ -119,14 +121,17 @@ class Opener:
         """Polls all secret elections, and does what comes next for each."""
         secret = [each for each in self._reader.elections() if each.sealed.holders]
         known = [each for each in secret if not each.closed]
+        self._usable.clear()
         try:
+            for each in secret:
+                self._note_lock(each)
             if known and self._reader.folders:
                 if any(map(self._is_unchecked, known)):
                     await self._ask_for_keys()
                 sites = self._sites.values()
                 async with Elections(self._reader.folders, sites=sites) as elections:
                     await asyncio.gather(*(self._poll(elections, each) for each in known))
-            await asyncio.gather(*(self._clean_up(key, now) for key in self._file.elections()))
+            await asyncio.gather(*(self._clean_up(key, now) for key in self._own.elections()))
         except KeyFileError as error:
             self._say("", str(error))
         return POLL_SECONDS
@@ -137,7 +142,7 @@ class Opener:
         return has_all_keys(self._file.file.parent)
 
     def has_lost_key(self, known: KnownElection) -> bool:
-        """Returns whether this site alone had the key of a vote, as before a restore.
+        """Returns whether this site alone had the key of a vote, and no officer can restore it.
 
         The exchange of keys must be complete. A file that cannot be read proves no loss.
         """
@@ -147,9 +152,25 @@ class Opener:
             return False
 
     def _lacks_key(self, known: KnownElection) -> bool:
-        if only_holder(known.sealed) != self._name or self._checked.get(known.key) is known.sealed:
-            return False
-        return not self._file.has_key(known.key)
+        return only_holder(known.sealed) == self._name and self._key_state(known.key) == "missing"
+
+    def _key_state(self, key: str) -> KeyState:
+        state = "usable" if key in self._usable else self._own.state(key)
+        if state == "usable":
+            self._usable.add(key)
+        return state
+
+    def _note_lock(self, known: KnownElection) -> None:
+        """Tells the pages, and once the log, whether a vote waits for an officer's link."""
+        is_locked = False
+        if not known.closed and only_holder(known.sealed) == self._name:
+            with suppress(KeyFileError):  # `refusal` then keeps ballots out
+                is_locked = self._key_state(known.key) == "locked"
+                if is_locked:
+                    self._own.need_again(known.key)
+        if is_locked:
+            self._say(known.key, KEY_IS_LOCKED)
+        known.is_locked = is_locked
 
     def refusal(self, known: KnownElection) -> str:
         """Returns why a question takes no ballots here, or nothing. It reads no log.
@@ -179,7 +200,7 @@ class Opener:
         if self._file.get(known.key, DEFINITION) is None:
             if self._file.get(known.key, "key") is None:
                 return self.problem(known.sealed)
-            own = {self._name: self._keys[self._name]}  # an earlier version has checked the others
+            own = {self._name: self._keys[self._name]}  # an older key file: the rest was checked
             if problem := self.problem(known.sealed, own):
                 return problem
         self._checked[known.key] = known.sealed
@@ -223,18 +244,17 @@ class Opener:
             self._keys.pop(name, None)
             return
         self._keys[name] = site.public_key or ""
-        self._older.discard(name)
-        if site.level < level_of(REPORT_OF_BALLOTS):
-            self._older.add(name)
 
     # ------------------------------------------------------------ one election
 
     async def _poll(self, elections: Elections, known: KnownElection) -> None:
         """Does what comes next for an election. The next look repeats what has failed."""
         key, status = known.key, known.stats.status
-        if status not in ("sealed", "opening"):
-            return
         try:
+            if self._reader.installation.alone:
+                self._note_definition(known)
+            if status not in ("sealed", "opening"):
+                return
             if problem := self._doubt(known):
                 raise MessageError(problem)
             if (shown := await opening_of(self._reader, known, only_own=True)) is None:
@@ -258,6 +278,11 @@ class Opener:
             self._say("", str(error))
         except Exception:  # an error in one election must not stop the others
             self._say(key, traceback.format_exc())
+
+    def _note_definition(self, known: KnownElection) -> None:
+        """Repeats a note that no backup has. Without it, a grown server would disown the vote."""
+        if self._checked.get(known.key) is not known.sealed and not self._doubt(known):
+            self._file.first(known.key, DEFINITION, partial(m.definition_hash, known.sealed))
 
     async def _audited(self, known: KnownElection, shown: Opening | None) -> Audited | None:
         """Returns the state after an audit, which stands for a moment while the same is `shown`.
@@ -316,14 +341,14 @@ class Opener:
         Both envelopes have the same key: a second one in the same file would protect nothing.
         """
         key = known.key
-        if self._file.has_lost_key(key, self._name, shown):
-            raise MessageError(KEY_IS_LOST)
+        if is_key_named(shown):
+            self._require_key(key)
         opening = await self._sealed_opening(known, shown) if waits_for_key(shown) else None
         if opening is None:
             return
-        if self._file.has_lost_key(key, self._name, opening):  # the projection can be late
-            raise MessageError(KEY_IS_LOST)
-        public = public_part(load_key(self._file.first(key, "key", new_key)))
+        if is_named := is_key_named(opening):  # the projection can be late
+            self._require_key(key)
+        public = public_part(load_key(self._own.make(key, is_named=is_named)))
         self._file.first(key, ALL_NEW, bytes)
         self._file.first(key, DEFINITION, partial(m.definition_hash, known.sealed))
         send = partial(self._send, elections, known)
@@ -336,6 +361,11 @@ class Opener:
             if not step.confirmed:
                 await send(m.ConfirmKey, m.KeyConfirmed.kind, name, public=public)
 
+    def _require_key(self, key: str) -> None:
+        """Raises MessageError unless the key is usable. One that the log names is never remade."""
+        if (state := self._own.state(key)) != "usable":
+            raise MessageError(KEY_IS_LOCKED if state == "locked" else KEY_IS_LOST)
+
     async def _exchange_key(
         self, elections: Elections, known: KnownElection, shown: Opening, name: m.Step
     ) -> None:
@@ -345,7 +375,7 @@ class Opener:
         key, step, (first, second) = known.key, opening.step(name), opening.pair(name)
         if self._name not in (first, second) or not self._is_next(known, opening, name):
             return
-        if not self._older and self._is_unchecked(known):
+        if self._is_unchecked(known):
             self._file.first(key, ALL_NEW, bytes)
         self._file.first(key, DEFINITION, partial(m.definition_hash, known.sealed))
         send = partial(self._send, elections, known)
@@ -390,14 +420,17 @@ class Opener:
             )
         this = key, name, step.since
         if this not in self._lists:  # also after a restart
-            if self._file.get(key, "key") is None:
+            if only_holder(known.sealed):
+                self._require_key(key)
+            if (keys := self._own.file_with(key)) is None:
                 raise CountError("this site has no key for the envelopes")
             if time.monotonic() - self._tried_at.get(this, float("-inf")) < AGAIN_SECONDS:
                 return
             async with self._places:
                 self._tried_at[this] = time.monotonic()
+                files = self._file.file, keys.file
                 self._lists[this] = await run_nearest(
-                    self._reader, known, open_envelopes, name, self._file.file, only_own=True
+                    self._reader, known, open_envelopes, name, *files, only_own=True
                 )
         found = self._lists[this]
         if self._name not in step.reports:
@@ -411,20 +444,12 @@ class Opener:
     async def _report(
         self, elections: Elections, known: KnownElection, name: m.Step, report: m.Report
     ) -> None:
-        """Sends a report. It names its ballots, unless a node or site is too old for that."""
+        """Sends a report, which names its ballots."""
         if known.broken is not None:
             await audited(self._reader, known)  # raises: the list is older than this finding
-        send = partial(self._send, elections, known, m.ReportOpening, m.OpeningReported.kind, name)
-        if report.ballots and self._file.get(known.key, ALL_NEW) is None:
-            # An older site would find no valid report, and end the vote. A silent one may be older.
-            await self._ask_for_keys()
-            if self._older or not self._has_all_public_keys:
-                report = report.findings
-        refused = await send(report=report)
-        is_old = refused is not None and refused.reason == "older_version"
-        # A writer could only say so, to get a report that fits other logs, too.
-        if is_old and await elections.check_versions(REPORT_OF_BALLOTS, timeout=SEND_SECONDS_MAX):
-            await send(report=report.findings)
+        await self._send(
+            elections, known, m.ReportOpening, m.OpeningReported.kind, name, report=report
+        )
 
     async def _record(
         self,
@@ -494,12 +519,26 @@ class Opener:
         # By the own clock: the writer could record any time, and deleted keys never come back.
         is_old = has_ended and self._file.first_time(key, "ended") < now / 1000 - KEPT_SECONDS
         if is_old or await self._is_over(known):
-            self._file.forget(key)
-            self._audits.pop(key, None)
-            self._checked.pop(key, None)
+            if self._own.forget(key):
+                self._audits.pop(key, None)
+                self._checked.pop(key, None)
+                if notes := self._own.notes_on_others():
+                    self._say(key, "\n".join(notes))
+        elif await self._is_opened_for_good(known):
+            self._own.delete_working_key(key)
         if known.closed or is_old:
             for this in [each for each in self._lists if each[0] == key]:
                 del self._lists[this]
+
+    async def _is_opened_for_good(self, known: KnownElection) -> bool:
+        """Returns whether a single server has a working key that it will not need again.
+
+        The journal must have the opened list: a recovery can lose the last second of a log.
+        """
+        if not self._reader.installation.alone or not known.has_result or known.broken is not None:
+            return False
+        has_key = self._own.file_with(known.key) is not None
+        return has_key and await self._reader.is_in_journal(known)
 
     async def _is_over(self, known: KnownElection) -> bool:
         """Returns whether the own copy says that a vote is void, or final after a passed audit."""

@@ -5,7 +5,8 @@ form; without it, people type the code. Opening a link changes nothing.
 
 The page "Is this your ballot?" has the command id of each ballot, and the id of the one that it
 replaces. The site never renews them, so a repetition of the request has no second effect. Only the
-writer knows which ballot counts, so the site asks it, and not its own copy.
+writer knows which ballot counts, so the site asks it, and not its own copy. `ballot_states` has
+what the page then says.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ from ballot.web.base.cluster_reader import (
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html, language_links
 from ballot.web.secret.opener import Opener, is_one_computer
-from ballot.web.voting import TEMPLATES
+from ballot.web.voting import TEMPLATES, cast_cookie
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import (
     CodeError,
@@ -65,6 +66,7 @@ from ballot.web.voting.ballot_form import (
     score_summary,
     summary,
 )
+from ballot.web.voting.ballot_states import STATES, Name, state_of, state_of_paper
 from ballot.web.voting.receipt import QuestionNumber, Receipt, make_receipt, named_ballot_number
 
 WRITER_SECONDS_MAX = scaled(8.0)
@@ -146,15 +148,6 @@ async def ask_voter(writer_client: WriterClient, key: str, code: str) -> VoterAn
         return None
 
 
-class Fate(msgspec.Struct, frozen=True):
-    """The outcome of casting the ballot for one question. `sure` is false without an answer."""
-
-    title: str
-    text: str
-    counts: bool = False
-    sure: bool = True
-
-
 class BallotQuestion(msgspec.Struct):
     """A question of the paper, with its number in forms. `at` is the time of `stage.sentence`."""
 
@@ -178,6 +171,11 @@ class BallotQuestion(msgspec.Struct):
         """The same with those who have withdrawn: an earlier ballot can have their marks."""
         return with_usual_answers(with_names(self.sealed, self.known.stats.candidates))
 
+    @property
+    def zone(self) -> str:
+        """The time zone of the vote, if it has one."""
+        return self.sealed.time_zone or ""
+
     def follow(self, status: Status, closes: int, *, is_counted: bool = True) -> None:
         """Sets the stage, for what the site or the writer knows."""
         stats = msgspec.structs.replace(self.known.stats, status=status, closes=closes)
@@ -192,7 +190,27 @@ class BallotQuestion(msgspec.Struct):
 
     def sentence(self) -> str:
         """Returns what members read first."""
-        return self.stage.sentence(self.at, self.sealed.time_zone or "")
+        return self.stage.sentence(self.at, self.zone)
+
+
+class Fate(msgspec.Struct, frozen=True):
+    """The state of the member's ballot for one question.
+
+    `reason` says why the ballot of this page does not count. `was_cast` is also true of a ballot
+    that counted until another one replaced it.
+    """
+
+    question: BallotQuestion
+    state: Name
+    reason: str = ""
+    was_cast: bool = False
+
+
+def _is_finished(fates: Sequence[Fate]) -> bool:
+    """Returns whether a ballot was cast, and no open question lacks it. Then its choices go."""
+    return any(each.was_cast for each in fates) and all(
+        each.was_cast or not each.question.stage.is_open for each in fates
+    )
 
 
 class ReviewedQuestion(msgspec.Struct, frozen=True):
@@ -228,6 +246,8 @@ class BallotPage:
     """What the browser needs for envelopes, as JSON."""
     restored = ""
     """Says from which backup the server was restored while this vote was not finished."""
+    cookie = ""
+    """The browser's value of `cast_cookie`."""
 
     def __init__(
         self,
@@ -258,12 +278,20 @@ class BallotPage:
         """Whether a single server has sealed this secret vote. No other site takes its ballots."""
         return any(only_holder(each.sealed) for each in self.questions)
 
+    @property
+    def can_get_link(self) -> bool:
+        """Whether a lost link is still of use."""
+        return any("link" in each.stage.mails for each in self.questions)
+
     # ------------------------------------------------------------ the three steps
 
-    def choose(self, *, error: FormError | None = None, present: str = "") -> Response[str]:
+    def choose(
+        self, *, error: FormError | None = None, fates: Sequence[Fate] = (), line: str = ""
+    ) -> Response[str]:
         """The first step: the open questions, with the marks of the form.
 
-        If there are none, the page only says how the vote stands.
+        If there are none, the page only says how the vote stands. `line` replaces the usual
+        sentence about the `fates`.
         """
         asked = [self._form_of(each) for each in self.questions if each.stage.is_open]
         about = introduction_of(self.questions[0].sealed) if asked else ""
@@ -275,7 +303,8 @@ class BallotPage:
             error=str(error or ""),
             error_at=number if any(each.number == number for each in asked) else 0,
             is_code_wrong=isinstance(error, CodeError),
-            present=present,
+            fates=fates,
+            line=line,
         )
 
     def _form_of(self, asked: BallotQuestion) -> QuestionFields:
@@ -285,7 +314,9 @@ class BallotPage:
         return msgspec.structs.replace(found, rules=(*changes, *found.rules))
 
     async def answer(self, step: str) -> Response[str]:
-        """Returns the page after the button `check`, `cast` or `status`, or else the first one."""
+        """Returns the page after a button, or else the first one."""
+        if step != "cast" and cast_cookie.is_outdated(self._form, self.cookie):
+            self._form, step = {}, "status"
         try:
             match step:
                 case "check":
@@ -294,77 +325,102 @@ class BallotPage:
                     return await self._cast()
                 case "status":
                     return await self._status()
+                case "change":
+                    with suppress(ServiceUnavailableException):  # the choices must not get lost
+                        return await self._status()
         except FormError as error:
             return self.choose(error=error)
         return self.choose()
 
-    async def _status(self) -> Response[str]:
+    async def _status(self, *, has_choices: bool = False) -> Response[str]:
         """Says whether a ballot is in the box, or was in it when voting closed."""
         present = [voter.present for voter in await self._voters()]
         self._receipt = self._receipt_of(present)
-        return self._present_page([bool(id) for id in present])
+        has_marks = any(
+            has_mark(each.number, [c.id for c in each.sealed.contest.candidates], self._form)
+            for each in self.questions
+        )
+        return self.choose(fates=self._fates_in_box(present, has_choices or has_marks))
 
-    def _present_page(self, present: Sequence[bool]) -> Response[str]:
-        """Returns the first step, which says whether there is a ballot for each question."""
+    def _fates_in_box(self, present: Sequence[bytes], has_choices: bool) -> list[Fate]:
+        """Returns the state of the questions that this page has sent a ballot for.
+
+        Without any, it returns those of the open questions, or else of the closed ones.
+        """
         is_open = any(each.stage.is_open for each in self.questions)
-        found = [
-            (each.stage, is_there)
-            for each, is_there in zip(self.questions, present, strict=True)
-            if each.stage.present and each.stage.is_open == is_open
-        ]
-        if not found:  # each question is void, or not open yet
-            return self.choose()
-        stage, there = found[0][0], [is_there for _, is_there in found]
-        partly = texts.PARTLY_THERE if is_open else texts.PARTLY_WAS_THERE
-        text = stage.present if all(there) else partly if any(there) else stage.missing
-        return self.choose(present=say(text))
+        fates = []
+        for each, id in zip(self.questions, present, strict=True):
+            sent = self._bytes("sent", each.number)
+            if each.stage.has_ballots and (sent or each.stage.is_open == is_open):
+                state = state_of(id, sent=sent, has_choices=has_choices)
+                fates.append(Fate(each, state, was_cast=bool(sent) and sent == id))
+        return fates
 
     async def _check(self) -> Response[str]:
         """The second step: "Is this your ballot?"."""
         voters = await self._voters()
         asked = self._asked()
         if not asked:
-            return await self._status()
+            return await self._status(has_choices=True)
         for each in asked:
             if has_mark(each.number, each.known.stats.candidates.withdrawn, self._form):
                 raise MarkError(each.number, say(texts.WITHDRAWN))
         choices = self._choices(asked)
+        self._receipt = self._receipt_of([voter.present for voter in voters])
         present = [voters[each.number - 1].present for each in asked]
         ids = [(new_id().hex(), ballot.hex()) for ballot in present]
-        return self._confirm(asked, choices, ids, replaces=any(present))
+        return self._confirm(asked, choices, ids, "earlier counts" if any(present) else "no ballot")
 
     async def _cast(self) -> Response[str]:
         """The third step. A repetition of the request has no second effect."""
         asked = [each for each in self.questions if f"id{each.number}" in self._form]
         choices, ids, code = self._choices(asked), self._ids(asked), self._valid_code()
         sent = zip(asked, choices, ids, strict=True)
-        outcomes = await asyncio.gather(*(self._send(code, *each) for each in sent))
-        if not all(outcome.sure for outcome in outcomes):
+        fates = await asyncio.gather(*(self._send(code, *each) for each in sent))
+        if any(fate.state == "unknown" for fate in fates):
             again = [(id.hex(), old.hex()) for id, old in ids]
-            return self._confirm(asked, choices, again, again=True)
-        return await self._done(asked, outcomes, numbers=[self._number(id) for id, _ in ids])
+            return self._confirm(asked, choices, again, "unknown")
+        marks = [
+            field
+            for each, choice in zip(asked, choices, strict=True)
+            for field in fields(each.number, each.named.contest, choice)
+        ]
+        return await self._done(fates, [self._number(id) for id, _ in ids], marks)
 
     async def _done(
-        self, asked: Sequence[BallotQuestion], outcomes: Sequence[Fate], *, numbers: Sequence[str]
+        self, fates: Sequence[Fate], numbers: Sequence[str], marks: Sequence[tuple[str, str]] = ()
     ) -> Response[str]:
-        """Returns the last page, with a receipt if a ballot counts."""
+        """Returns the last page, with a receipt if this ballot or an earlier one counts.
+
+        Its form keeps the `marks` if the member can still cast them.
+        """
         cast = [
-            QuestionNumber(question=each.number, title=each.sealed.title, text=number)
-            for each, outcome, number in zip(asked, outcomes, numbers, strict=True)
-            if outcome.counts
+            QuestionNumber(
+                question=fate.question.number, title=fate.question.sealed.title, text=text
+            )
+            for fate, text in zip(fates, numbers, strict=True)
+            if fate.state == "counts"
         ]
-        if cast:
+        if any(fate.state != "refused" for fate in fates):
             self._receipt = await self._receipt_after(cast)
-        return self._page("done", outcomes=outcomes, counts=len(cast) == len(asked))
+
+        is_finished = _is_finished(fates)
+        needs_cookie = is_finished and cast_cookie.FIELD in self._form
+        if needs_cookie:
+            self.cookie = cast_cookie.new_value()
+        can_cast = not is_finished and any(each.stage.is_open for each in self.questions)
+        hidden = [("seed", self._seed), *marks] if can_cast else []
+        page = self._page("done", fates=fates, hidden=hidden)
+        if needs_cookie:
+            cast_cookie.set_cookie(page, self.key, self.cookie)
+        return page
 
     def _confirm(
         self,
         asked: Sequence[BallotQuestion],
         choices: Sequence[m.Choice],
         ids: Sequence[tuple[str, str]],
-        *,
-        replaces: bool = False,
-        again: bool = False,
+        state: Name,
     ) -> Response[str]:
         shown, hidden = list[ReviewedQuestion](), [("code", self._code), ("seed", self._seed)]
         blank = texts.BLANK if len(asked) == 1 else texts.BLANK_HERE
@@ -378,8 +434,9 @@ class BallotPage:
             title = each.sealed.title
             shown.append(ReviewedQuestion(number, title, tuple(marks), note, has_scores=has_scores))
             hidden += [(f"id{number}", id), (f"replaces{number}", old)]
+            hidden += [(f"sent{number}", id)] if state == "unknown" else []
             hidden += fields(number, contest, choice)
-        return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
+        return self._page("confirm", state=state, shown=shown, hidden=hidden)
 
     # ------------------------------------------------------------ the receipt
 
@@ -388,7 +445,7 @@ class BallotPage:
 
         It includes void questions, or voiding one would change the number of every member.
         """
-        if not any(each.stage.present for each in self.questions):
+        if not any(each.stage.has_ballots for each in self.questions):
             return None
         return make_receipt(self._numbers(self.questions, present), questions=len(self.questions))
 
@@ -399,7 +456,7 @@ class BallotPage:
         try:
             present = await asyncio.gather(*map(self._ballot, others))
         except ServiceUnavailableException:  # the member must still learn that the ballots count
-            return Receipt(parts=cast, number=None)
+            return Receipt(parts=cast, number=None) if cast else None
         parts = sorted([*cast, *self._numbers(others, present)], key=lambda each: each.question)
         return make_receipt(parts, questions=len(self.questions))
 
@@ -509,30 +566,52 @@ class BallotPage:
         self, code: str, question: BallotQuestion, command: m.CastBallot | m.CastEnvelope
     ) -> Fate:
         """Sends a ballot, and returns what has become of it."""
-        title, id = question.sealed.title, command.command_id
         try:
             elections = self._writers.elections()
             answer = await elections.command(command, timeout=WRITER_SECONDS_MAX)
         except CommandTimeout:
-            return Fate(title, say(texts.NOT_SURE), sure=False)
+            return Fate(question, "unknown")
         question.known.silent_at = LONG_AGO  # the next page must wait for it, to show the ballot
-        if isinstance(answer, m.Recorded):
-            if answer.present == id:
-                return Fate(title, say(texts.IN_THE_BOX), counts=True)
-            text = texts.OTHER_COUNTS if answer.present else texts.REMOVED
-            return Fate(title, say(text))
-        return Fate(title, await self._refused(question, code, answer))
+        if not isinstance(answer, m.Recorded):
+            return await self._refused(question, code, answer, replaces=bool(command.replaces))
+        if answer.present == command.command_id:
+            return Fate(question, "counts", was_cast=True)
+        if answer.present:
+            return Fate(question, "earlier counts", say(texts.OTHER_COUNTS), was_cast=True)
+        return Fate(question, "refused", say(texts.REMOVED), was_cast=True)
 
-    async def _refused(self, question: BallotQuestion, code: str, refused: m.Refused) -> str:
-        if refused.reason == "not_open":
-            with suppress(ServiceUnavailableException):  # only the reason is shorter then
-                if await self._voter(question, code):
-                    return question.sentence() or say(texts.REFUSED["not_open"])
-        return say(texts.REFUSED.get(refused.reason, texts.NOT_TAKEN))
+    async def _refused(
+        self, question: BallotQuestion, code: str, refused: m.Refused, *, replaces: bool
+    ) -> Fate:
+        """Returns why a ballot was refused, and whether an earlier one counts."""
+        reason = say(texts.REFUSED.get(refused.reason, texts.NOT_TAKEN))
+        if refused.reason in ("not_authorized", "already_voted"):
+            return Fate(question, "refused", reason)
+        try:
+            voter = await self._voter(question, code)
+        except ServiceUnavailableException:  # the refusal has changed nothing in the box
+            has_earlier = replaces or refused.reason == "other_ballot"
+            return Fate(question, "earlier counts" if has_earlier else "refused", reason)
+
+        if voter is None:
+            return Fate(question, "refused", say(texts.WRONG_CODE))
+        if voter.present == ON_PAPER:
+            return Fate(question, "refused", say(texts.ON_PAPER))
+        stage = question.stage
+        if not stage.has_ballots:  # void, or not open yet
+            return Fate(question, "refused", question.sentence())
+        if not stage.is_open:
+            closed = STAGES["counted"].sentence(question.at, question.zone)  # nothing about a count
+            reason = f"{say(texts.TOO_LATE)} {closed}"
+        return Fate(question, "earlier counts" if voter.present else "refused", reason)
 
     # ------------------------------------------------------------ pages
 
-    def _page(self, step: str, **values: object) -> Response[str]:
+    def _page(
+        self, step: str, *, fates: Sequence[Fate] = (), state: Name | None = None, **values: object
+    ) -> Response[str]:
+        if fates:
+            state = state_of_paper(each.state for each in fates)
         vote = Vote(each.sealed for each in self.questions)
         page = TEMPLATES.fill(
             "vote.html",
@@ -540,6 +619,11 @@ class BallotPage:
             other_languages=safe(language_links(current().code)),
             t=Spoken(texts),
             step=step,
+            states=STATES,
+            state=state,
+            fates=fates,
+            is_finished=_is_finished(fates),
+            cookie=self.cookie,
             title=vote.title or self.key,
             code=self._code,
             seed=self._seed,
@@ -549,8 +633,9 @@ class BallotPage:
             is_open=any(each.stage.is_open for each in self.questions),
             links=self._links(),
             waits=self._waits(),
-            can_ask=any(each.stage.present for each in self.questions),
-            can_get_link=any("link" in each.stage.mails for each in self.questions),
+            is_upcoming=any(each.stage.group == "Upcoming" for each in self.questions),
+            can_ask=any(each.stage.has_ballots for each in self.questions),
+            can_get_link=self.can_get_link,
             others={} if self.has_one_holder else self._writers.pages(self.key),
             secrecy_page=address("/secrecy?alone=1" if self.has_one_holder else "/secrecy"),
             preview=self.is_preview,
@@ -583,7 +668,7 @@ class BallotPage:
     def _times(self) -> dict[str, datetime]:
         """Returns the time in each notice that names one, for the browser to convert."""
         return {
-            each.sentence(): moment(each.at, each.sealed.time_zone or "")[0]
+            each.sentence(): moment(each.at, each.zone)[0]
             for each in self.questions
             if each.at and "{time}" in each.stage.ballot
         }

@@ -39,6 +39,7 @@ from ballot.web.voting.ballot_page import (
     WriterClient,
     note_of,
 )
+from ballot.web.voting.ballot_states import Name
 
 MARK_MAX = 255
 """A mark in an envelope is one byte."""
@@ -129,7 +130,7 @@ class SecretBallotPage(BallotPage):
             raise CodeError(say(texts.NO_CODE))
         return key
 
-    async def _status(self) -> Response[str]:
+    async def _status(self, *, has_choices: bool = False) -> Response[str]:
         """Says which ballots the own copy has, and whether they are those of the link."""
         present = await asyncio.gather(*map(self._ballot, self.questions))
         if not any(present):
@@ -140,10 +141,11 @@ class SecretBallotPage(BallotPage):
         # After the close, nobody can look into an envelope, or vote again.
         cast = [self._bytes("id", q.number) if q.stage.is_open else b"" for q in self.questions]
         self._receipt = self._receipt_of(present)
+        line = ""
         if any(cast) and any(present):
             same = all(a == b for a, b in zip(cast, present, strict=True) if a)
-            return self.choose(present=say(texts.SAME_THERE if same else texts.OTHER_THERE))
-        return self._present_page([bool(each) for each in present])
+            line = say(texts.SAME_THERE if same else texts.OTHER_THERE)
+        return self.choose(fates=self._fates_in_box(present, has_choices), line=line)
 
     def _number(self, id: bytes) -> str:
         return short_number(id)
@@ -159,15 +161,16 @@ class SecretBallotPage(BallotPage):
         voters = await self._voters()
         asked = self._asked()
         if not asked:
-            return await self._status()
+            return await self._status(has_choices=True)
+        self._receipt = self._receipt_of([voter.present for voter in voters])
         present = [voters[each.number - 1].present for each in asked]
         hidden = [("voter", self._valid_code())]
         hidden += [
             (f"replaces{each.number}", ballot.hex())
             for each, ballot in zip(asked, present, strict=True)
         ]
-        shown = self.shown(asked)
-        return self._page("confirm", shown=shown, hidden=hidden, replaces=any(present), again=False)
+        state: Name = "earlier counts" if any(present) else "no ballot"
+        return self._page("confirm", state=state, shown=self.shown(asked), hidden=hidden)
 
     def shown(self, asked: Sequence[BallotQuestion]) -> list[ReviewedQuestion]:
         """Returns the questions, for a browser that fills in the marks."""
@@ -204,13 +207,12 @@ class SecretBallotPage(BallotPage):
         fates = await asyncio.gather(
             *(self._fate(voter, *each) for each in zip(asked, commands, strict=True))
         )
-        if not all(fate.sure for fate in fates):
+        if any(fate.state == "unknown" for fate in fates):
             names = ("replaces", "id", "envelope", "signature")
             sent = [f"{name}{each.number}" for each in asked for name in names]
             hidden = [("voter", voter), *((name, self._form[name][0]) for name in sent)]
-            shown = self.shown(asked)
-            return self._page("confirm", shown=shown, hidden=hidden, replaces=False, again=True)
-        return await self._done(asked, fates, numbers=[""] * len(asked))  # the browser has them
+            return self._page("confirm", state="unknown", shown=self.shown(asked), hidden=hidden)
+        return await self._done(fates, [""] * len(asked))  # the browser has the numbers
 
     def _command(self, question: BallotQuestion, voter: bytes) -> CastEnvelope:
         number, known = question.number, question.known

@@ -15,17 +15,17 @@ from litestar.params import FromPath, FromQuery
 from ballot.election.codes import normal_code
 from ballot.election.messages import Step
 from ballot.election.opening import STEPS
-from ballot.i18n.language import later, say
+from ballot.i18n.language import Spoken, later, say
 from ballot.installation import current_installation
 from ballot.office.communities import CANNOT_CHECK
-from ballot.office.mail.link_again import LinkRequests
+from ballot.office.mail.link_again import ANY_VOTE, LinkRequests
 from ballot.report.html import Site
 from ballot.report.opening_status import lost_key_notice, missing_key_notice
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import ClusterReader, Contested, KnownElection
 from ballot.web.base.forms import Form, form_data
 from ballot.web.base.fresh import fresh_read, may_lack_votes
-from ballot.web.base.responses import NOT_CONNECTED, html, message_page
+from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html, message_page
 from ballot.web.base.restores import restore_notice
 from ballot.web.results.counts import Counts
 from ballot.web.secret.key_file import KeyFileError
@@ -34,6 +34,8 @@ from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import first
 from ballot.web.voting.ballot_page import BallotPage, VoterAnswer, WriterClient, ask_voter
+from ballot.web.voting.ballot_states import STATES
+from ballot.web.voting.cast_cookie import COOKIE
 from ballot.web.voting.secret_page import SecretBallotPage, voter_key
 
 
@@ -139,17 +141,49 @@ async def ballot_page(
     """The empty ballot, the same for everybody who opens a link; after a button, the next step."""
     form = await form_data(request, "ballot") if request.method == "POST" else {}
     key, action = f"{facility}/{id}", "".join(form.get("action", ()))
-    answers = await _read_for(action, reader, writer_client, key, form)
+    try:
+        answers = await _read_for(action, reader, writer_client, key, form)
+        vote = await find_vote(reader, writer_client, key, form, counts.is_counted)
+        if isinstance(vote, str):
+            return _message(reader, vote)
+        vote.can_send_link = links.are_possible(vote.key)
+        vote.answers, vote.cookie = answers, request.cookies.get(COOKIE, "")
+        if action == "link":
+            return _send_link(reader, links, vote.key if vote.can_get_link else None, form)
+        return await vote.answer(action)
+    except ServiceUnavailableException as error:
+        if action != "cast":
+            raise
+        # An earlier attempt can have reached the writers.
+        text = f"{say(error.detail)} {say(STATES['unknown'].while_open)}"
+        page = message_page(Site(reader.community), say(STATES["unknown"].heading), text)
+        return html(page, error.status_code, NO_CACHE)
 
-    vote = await find_vote(reader, writer_client, key, form, counts.is_counted)
-    if isinstance(vote, str):
-        return _message(reader, vote)
-    vote.can_send_link = links.are_possible(vote.key)
-    vote.answers = answers
-    if action == "link" and vote.can_send_link:
-        links.add(vote.key, first(form, "email"))
-        return _message(reader, say(texts.LINK_ASKED))
-    return await vote.answer(action)
+
+@route("/link", http_method=["GET", "POST"], include_in_schema=False, status_code=200)
+async def lost_link_page(
+    request: Request[Any, Any, Any],
+    reader: NamedDependency[ClusterReader],
+    links: NamedDependency[LinkRequests],
+) -> Response[str]:
+    """ "I have lost my link", for members who come from the front page. It names no vote."""
+    if request.method == "POST":
+        return _send_link(reader, links, ANY_VOTE, await form_data(request))
+    site, can_send = Site(reader.community), links.are_possible(ANY_VOTE)
+    return html(TEMPLATES.fill("lost_link.html", site=site, t=Spoken(texts), can_send=can_send))
+
+
+def _send_link(
+    reader: ClusterReader, links: LinkRequests, key: str | None, form: Form
+) -> Response[str]:
+    """Takes a request for the link to a vote. `key` is None if no link is of use any more."""
+    if key is None or not links.are_possible(key):
+        text = say(texts.CANNOT_SEND)
+    else:
+        links.add(key, first(form, "email"))
+        asked = texts.ANY_LINK_ASKED if key == ANY_VOTE else texts.LINK_ASKED
+        text = f"{say(asked)} {say(texts.NOTHING_ARRIVES)}"
+    return html(message_page(Site(reader.community), say(texts.NO_LINK), text), headers=NO_CACHE)
 
 
 async def _read_for(
@@ -232,7 +266,7 @@ async def secrecy_page(
     return html(TEMPLATES.fill("secrecy.html", site=site, warning=warning, alone=is_alone))
 
 
-ROUTES = (ballot_page, look_page, secrecy_page)
+ROUTES = (ballot_page, lost_link_page, look_page, secrecy_page)
 
 
 def _message(reader: ClusterReader, text: str) -> Response[str]:

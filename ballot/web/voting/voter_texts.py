@@ -1,4 +1,4 @@
-"""The texts of the ballot page, apart from those of `ballot.report.stages`.
+"""The texts of the ballot page, apart from those of `ballot_states` and `ballot.report.stages`.
 
 The constants are English: who shows them calls `say`. The functions do that themselves.
 """
@@ -10,6 +10,7 @@ from typing import Final
 from ballot.election.counting.result import Votes
 from ballot.election.messages import RefusalReason
 from ballot.i18n.language import later, say, say_count
+from ballot.web.voting.ballot_states import STATES
 
 NOT_SECRET = later("The people who run the servers can read or change your ballot.")
 NOT_SECRET_ALONE = later("The administrator of this server can read or change your ballot.")
@@ -57,10 +58,6 @@ WRONG_CODE = later(
     "link."
 )
 NO_CODE = later("Enter your code. It has 16 letters and digits.")
-PARTLY_THERE = later(
-    "Your ballot is in the box for only some of the questions. Please vote again on all of them."
-)
-PARTLY_WAS_THERE = later("Your ballot was in the box for only some of the questions.")
 NO_BALLOTS_HERE = later(
     "This site is not accepting ballots because someone might be able to read yours. Please tell "
     "the officers of this vote."
@@ -72,7 +69,7 @@ OTHER_THERE = later(
 )
 REPLACES = later("This replaces the ballot you cast earlier.")
 
-IN_THE_BOX = later("Your ballot is in the box")
+IN_THE_BOX = STATES["counts"].heading
 IN_THE_BOX_MORE = later("Thank you. You can close this page.")
 NUMBER = later("Your ballot number")
 QUESTION_NUMBERS = later("Numbers of the individual questions")
@@ -170,9 +167,12 @@ REFUSED: Final[dict[RefusalReason, str]] = {
     ),
 }
 """Why a ballot does not count. For other reasons, `NOT_TAKEN` says what to do."""
-NOT_SURE = later("We do not know yet whether your ballot has arrived")
-NOT_SURE_MORE = later("Please send it again. It will only be counted once.")
-NOT_COUNTED = later("Your ballot does not count")
+NEW_NOT_CAST = later("Your new choices have not been cast.")
+LATER_COUNTS = later("Your later ballot counts")
+TOO_LATE = later("This ballot arrived too late.")
+REPLACED = later(
+    "Your ballot has been replaced from another page. If that was not you, tell the officers."
+)
 
 NO_LINK = later("I have lost my link")
 EMAIL = later("Your email address")
@@ -181,6 +181,12 @@ LINK_ASKED = later(
     "If this address is on the list of members, your link is on its way. It may take a few minutes "
     "to arrive. We send it at most once an hour."
 )
+ANY_LINK_ASKED = later(
+    "If this address is on the list of members of a current or recent vote, your link is on its "
+    "way. It may take a few minutes to arrive. We send it at most once an hour."
+)
+NOTHING_ARRIVES = later("If nothing arrives, please ask the officers.")
+CANNOT_SEND = later("This site cannot send you your link. Please ask the officers for it.")
 
 NO_ANSWER = later(
     "This site is not responding. Your choices are safe on this page. You can continue on the site "

@@ -32,10 +32,11 @@ from otp.cli.command import (
     prose,
 )
 from otp.cli.run import enter_project, node_name, project_arguments, tree_of
-from otp.client.projects import project
-from otp.client.run_dir import running
+from otp.client.nodes.run_dir import running
+from otp.client.projects import other_copies, project
 from otp.core.errors import OtpError
 from otp.core.system.files import write_output
+from otp.core.text import shell_word
 from otp.spec.tree import Supervisor
 
 SIGNAL_EXIT = 128
@@ -142,8 +143,12 @@ def _require_not_running(file: str, tree: Supervisor) -> None:
     if node is not None:
         raise OtpError(
             f"this tree is already running as node {node.name}, and a second copy would use the "
-            f"same data; stop it with `otp stop --name {node.name}`, or measure on another machine"
+            f"same data; stop it with `otp stop --name {shell_word(node.name)}`, or "
+            "measure on another machine"
         )
+    remedy = "measure on another machine"
+    warnings = other_copies.check_start(file, "", is_project=True, remedy=remedy)
+    complain(OK, *(f"otp bench: warning: {warning}" for warning in warnings))
 
 
 def _announcement(arguments: argparse.Namespace, benchmark: Benchmark) -> Iterator[str]:

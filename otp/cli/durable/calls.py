@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import time
-from contextlib import suppress
 
 from otp.cli.command import (
     UsageError,
@@ -13,12 +12,12 @@ from otp.cli.command import (
 )
 from otp.cli.durable.child import (
     Child,
-    OlderNode,
     chosen_child,
     table,
 )
 from otp.client.control import view
 from otp.core.errors import OtpError
+from otp.core.text import shell_word
 from otp.durable.requests import (
     DropCall,
     ListFailed,
@@ -111,7 +110,7 @@ def retry(arguments: argparse.Namespace) -> None:
         count = _settle(child, arguments.retry, retry=True)
     if not count:
         text = f"no failed call has the id or method {arguments.retry!r}"
-        raise OtpError(f"{text}; see `otp durable {arguments.path} --failed`")
+        raise OtpError(f"{text}; see `otp durable {shell_word(arguments.path)} --failed`")
     print_answer(arguments, {"count": count}, f"retrying {_calls(count)}")
 
 
@@ -121,11 +120,12 @@ def drop(arguments: argparse.Namespace) -> None:
             if (call := child.ask(DropCall(shard, arguments.drop))) is not None:
                 line = f"dropped the call {call.method} of key {call.key!r} to {_receiver(call)}"
                 return print_answer(arguments, call, *prose(view.one_line(line, None)))
-        with suppress(OlderNode):  # it keeps no failed calls
-            if count := _settle(child, arguments.drop, retry=False):
-                return print_answer(arguments, {"count": count}, f"dropped {_calls(count)}")
+        if count := _settle(child, arguments.drop, retry=False):
+            return print_answer(arguments, {"count": count}, f"dropped {_calls(count)}")
     text = f"there is no overdue call with the id {arguments.drop!r}, and no such failed call"
-    raise OtpError(f"{text}; see `otp durable {arguments.path} --overdue` or `--failed`")
+    raise OtpError(
+        f"{text}; see `otp durable {shell_word(arguments.path)} --overdue` or `--failed`"
+    )
 
 
 def _settle(child: Child, which: str, *, retry: bool) -> int:

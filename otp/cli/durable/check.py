@@ -13,13 +13,13 @@ from typing import Any
 from otp.cli.command import UsageError, connection_to, print_answer, prose
 from otp.cli.durable.child import SHARD_SECONDS, Child, chosen_child, client_of, warn
 from otp.client.control import durable
+from otp.client.control.declared_tree import declared_by
 from otp.client.control.node_code import searching, usable_origin
-from otp.client.control.older_nodes import declared_by
 from otp.core.errors import OtpError
 from otp.core.imports import importer
-from otp.core.text import one_line
+from otp.core.text import one_line, shell_word
 from otp.durable.checks.running import check_running, local_stats
-from otp.durable.requests import OLDER_NODE, AcceptClass
+from otp.durable.requests import AcceptClass
 from otp.telemetry.durable_health import MISMATCH_ADVICE, GetHealth, Health
 
 VERDICT_SECONDS_MAX = 10.0
@@ -57,8 +57,6 @@ def accept(arguments: argparse.Namespace) -> None:
         shards = child.shards()
         stats = local_stats(call, [f"{child.address}/{number}" for number in shards])
         classes = {one.cls for one in stats}
-        if classes == {""}:
-            raise OtpError(OLDER_NODE)
         if len(classes) != 1:
             problem = "runs several classes" if classes else "has no copy"
             raise OtpError(f"{arguments.path} {problem} on this node; see `otp status`")
@@ -92,7 +90,11 @@ def warn_of_mismatches(arguments: argparse.Namespace, children: Iterable[str]) -
                 warn(f"{child}: the check of its class has no result ({error}); see `otp status`")
                 continue
             if problem := _complaint(health):
-                advice = f". {MISMATCH_ADVICE.format(child)}" if problem == health.misfit else ""
+                advice = (
+                    f". {MISMATCH_ADVICE.format(shell_word(child))}"
+                    if problem == health.misfit
+                    else ""
+                )
                 warn(one_line(f"{child}: {problem}{advice}", None))
             elif not _is_checked(health):
                 warn(f"{child} is still checking its class; `otp status` will show the result")

@@ -16,16 +16,16 @@ from otp.cli.command import (
     is_terminal,
     run_dir,
 )
+from otp.client.calls.keys import CountShards
 from otp.client.client import Client
 from otp.client.control import durable, view
 from otp.client.control.selection import Selection, find
-from otp.client.keys import CountShards
-from otp.client.run_dir import socket_in
-from otp.core.errors import OtpError, Undecodable
+from otp.client.nodes.run_dir import socket_in
+from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
+from otp.core.text import shell_word
 from otp.core.tree import FRONT
 from otp.durable.missing.messages import no_data
-from otp.durable.requests import OLDER_NODE, why_refused
 from otp.telemetry.durable_health import GetHealth, Health
 
 SHARD_SECONDS = 30.0
@@ -50,10 +50,6 @@ def client_of(arguments: argparse.Namespace) -> Client:
     return Client(socket_in(arguments.run_dir, "mailroom.sock"))
 
 
-class OlderNode(OtpError):
-    """The node's version of otp is too old for a request to a front or shard."""
-
-
 class Child:
     """A running durable child. `path` names it in messages, and defaults to its address."""
 
@@ -65,12 +61,7 @@ class Child:
 
     def ask(self, request: Any) -> Any:
         """Returns the reply of the front. Raises OtpError."""
-        try:
-            return self.client.call(f"{self.address}/{FRONT}", request, timeout=self.seconds)
-        except Undecodable as error:
-            if why_refused(error) == OLDER_NODE:
-                raise OlderNode(OLDER_NODE) from None
-            raise
+        return self.client.call(f"{self.address}/{FRONT}", request, timeout=self.seconds)
 
     def shards(self) -> range:
         return range(self.ask(CountShards()))
@@ -121,7 +112,9 @@ def target_of(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> Sel
     if not is_durable(arguments, target):
         raise OtpError(f"{arguments.path} is not a durable child; `otp durable` lists them")
     if not any(row.path == f"{target.row.path}/{FRONT}" and row.state == "running" for row in rows):
-        raise OtpError(f"{arguments.path} is not running; see `otp ps {arguments.path}`")
+        raise OtpError(
+            f"{arguments.path} is not running; see `otp ps {shell_word(arguments.path)}`"
+        )
     return target
 
 

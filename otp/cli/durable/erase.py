@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from otp.cli.command import (
     UsageError,
@@ -12,8 +12,6 @@ from otp.cli.command import (
 )
 from otp.cli.durable.child import Child, chosen_child, warn
 from otp.core.errors import OtpError, Undecodable
-from otp.core.tree import FRONT
-from otp.durable.cluster.health import GetNodeStats
 from otp.durable.requests import EraseKeys
 from otp.durable.rows import shard_of
 from otp.telemetry.durable_health import CANNOT_SCRUB, Health
@@ -35,7 +33,6 @@ def erase(arguments: argparse.Namespace) -> None:
             raise OtpError(f"nothing was erased: {error.problem}") from None
         replies = {shard: child.ask(EraseKeys(shard, names)) for shard, names in keys.items()}
         health = _await_files(child, {shard: at for shard, (_, at) in replies.items()})
-        _warn_of_older_nodes(child, health, keys)
     count = sum(count for count, _ in replies.values())
     total = sum(map(len, keys.values()))
     damaged = [
@@ -48,21 +45,6 @@ def erase(arguments: argparse.Namespace) -> None:
         warn("a key without a state was deleted earlier, or is misspelled; compare with --keys")
     lines += ["{folder} on {node} may still have them; delete it".format(**one) for one in damaged]
     print_answer(arguments, {"count": count, "damaged": damaged}, *prose(*lines))
-
-
-def _warn_of_older_nodes(child: Child, health: Health, shards: Iterable[int]) -> None:
-    for node in sorted({node for shard in shards for node in health.shards[shard].complete}):
-        front = f"{child.address}/{FRONT}@{node}"
-        try:
-            copies = child.client.call(front, GetNodeStats(), timeout=child.seconds)
-        except OtpError as error:
-            warn(f"cannot tell whether node {node} erases fully ({error}); repeat this command")
-            continue
-        if any(one and one.has_log and not one.scrubs_fully for one in copies):
-            warn(
-                f"node {node} runs otp 0.3, which may leave erased values in its file; "
-                "upgrade it, and repeat this command"
-            )
 
 
 def _await_files(child: Child, positions: dict[int, int]) -> Health:

@@ -15,9 +15,11 @@ from otp.cli.command import FAILURE, OK, add_notes, complain, connection_to, pri
 from otp.cli.durable.check import warn_of_mismatches
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
-from otp.client.control.older_nodes import declared_by
+from otp.client.control.declared_tree import declared_by
 from otp.client.control.run_options import RunOptions
-from otp.client.control_connection import ControlConnection
+from otp.client.control.upgrade import is_upgrading
+from otp.client.nodes.control_connection import ControlConnection
+from otp.core import phrases
 from otp.core.errors import OtpError
 from otp.core.system.files import sync_output
 from otp.durable.backup import archive
@@ -53,8 +55,25 @@ def load(arguments: argparse.Namespace) -> None:
         warn_of_mismatches(arguments, [child.address])
 
 
+@contextmanager
+def _outside_upgrade(run_dir: str) -> Iterator[None]:
+    """An upgrade restarts all durable children, so advice to start or repair one would mislead."""
+    if is_upgrading(run_dir):
+        raise OtpError(phrases.UPGRADING)
+    try:
+        yield
+    except OtpError:
+        if is_upgrading(run_dir):
+            raise OtpError(f"the command was interrupted: {phrases.UPGRADING}") from None
+        raise
+
+
 def back_up(arguments: argparse.Namespace) -> int:
-    with connection_to(arguments.run_dir) as control, _calling(arguments) as call:
+    with (
+        _outside_upgrade(arguments.run_dir),
+        connection_to(arguments.run_dir) as control,
+        _calling(arguments) as call,
+    ):
         children, stopped = durable.all_children(control)
 
         def expected() -> list[str]:
@@ -81,6 +100,8 @@ def back_up(arguments: argparse.Namespace) -> int:
     if saved.problems:
         outcome = f"the backup is incomplete, so it is saved as {saved.file}"
         problems = "; ".join(saved.problems)
+        if is_upgrading(arguments.run_dir):
+            problems = phrases.UPGRADING
         return complain(FAILURE, f"otp durable: {outcome}, not as {arguments.backup}: {problems}")
     return OK
 
@@ -90,7 +111,7 @@ def _address(path: str) -> str:
 
 
 def restore(arguments: argparse.Namespace) -> None:
-    with connection_to(arguments.run_dir) as control:
+    with _outside_upgrade(arguments.run_dir), connection_to(arguments.run_dir) as control:
         declared, _ = declared_by(control, as_started=False)
         children = _all_running(control)
     with _calling(arguments) as call:

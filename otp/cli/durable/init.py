@@ -9,6 +9,7 @@ from functools import partial
 from otp.cli.command import print_answer, prose
 from otp.cli.durable.child import POLL_SECONDS, Child, chosen_child, warn
 from otp.core.errors import OtpError
+from otp.core.text import shell_word
 from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus
 from otp.telemetry.durable_health import ON_OVERLAY, Health
 
@@ -30,7 +31,7 @@ def init(arguments: argparse.Namespace) -> None:
             child.ask(AcceptData())  # for the nodes that have joined meanwhile
     problem = health.note or "; ".join(health.problems())
     if health.data != "present" or (health.copies == 1 and not _has_writers(health)):
-        raise OtpError(f"{path} does not serve calls: {problem}; see `otp logs {path}`")
+        raise OtpError(f"{path} does not serve calls: {problem}; see `otp logs {shell_word(path)}`")
     if not _has_writers(health):
         warn(f"{path} does not serve calls yet: {problem}")
     if before.hold == "overlay":

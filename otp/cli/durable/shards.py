@@ -22,6 +22,7 @@ from otp.cli.durable.child import chosen_child, table, target_of
 from otp.client.control import durable, view
 from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
+from otp.core.text import shell_word
 from otp.telemetry.durable_health import DATA_REMEDY, OVERLAY_REMEDY, Health
 
 LINES_AT_ONCE = 1000
@@ -46,9 +47,9 @@ def show(arguments: argparse.Namespace) -> None:
         answers.append({"path": path, **fields, "problems": problems})
         texts = (*problems, health.note, *_data_remarks(health))
         if health.hold == "overlay":
-            texts += (OVERLAY_REMEDY.format(path),)
+            texts += (OVERLAY_REMEDY.format(shell_word(path)),)
         elif health.data != "present":
-            texts += (f"its data is missing; {DATA_REMEDY.format(path)}",)
+            texts += (f"its data is missing; {DATA_REMEDY.format(shell_word(path))}",)
         remarks = [view.one_line(text, None) for text in texts if text]
         lines += ["", path, *_shard_table(health), *prose(*remarks)]
     if is_terminal(sys.stdout):

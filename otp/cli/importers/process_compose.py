@@ -342,7 +342,7 @@ class _Process:
         name = signal_name(str(self._number(stop, "signal", 15)))
         is_daemon = _is_true(process.get("is_daemon"))
         if command := self._expanded(stop.get("command")).strip():
-            if not _BACKGROUND.search(command):  # in 0.5.0's imports, `$!` was the program
+            if not _BACKGROUND.search(command):  # otherwise `$!` is the command's own job
                 command = command.replace("$!", "$OTP_PID")
             if is_daemon and process.get("command"):  # a shell stands in for it: see `_command`
                 command = f"({command}\n) && kill $OTP_PID"

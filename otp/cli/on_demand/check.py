@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from otp.cli.command import UsageError
 from otp.cli.on_demand.arguments import TYPES, find_server, refuse_loop
 from otp.core.errors import Problem
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.tree import SOCKET_MARK, names_descriptor
 from otp.spec import socket_address
 from otp.spec.paths import Entry

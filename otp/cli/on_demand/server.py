@@ -16,10 +16,10 @@ from typing import Any
 
 from otp.cli.command import OK, complain
 from otp.client.control.failed_wakes import IN_TRANSITION, failure_of, ready_pids
-from otp.client.control_connection import ControlConnection
-from otp.core.errors import OtpError, SupervisorError
+from otp.client.nodes.control_connection import ControlConnection
+from otp.core.errors import Disconnected, OtpError, SupervisorError
 from otp.core.node_files import run_marker
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.requests import (
     GetConditions,
     ListUpdates,
@@ -29,7 +29,8 @@ from otp.core.requests import (
     StopChild,
     UpdateInfo,
 )
-from otp.core.states import LOOP_CRASHES, state_name
+from otp.core.status.states import LOOP_CRASHES, state_name
+from otp.core.text import shell_word
 
 
 class StartFailed(OtpError):
@@ -56,10 +57,18 @@ class Server:
         try:
             return self._wake()
         except OtpError:
-            with suppress(OtpError):
-                if any(one.kind == "upgrading" for one in self._ask(GetConditions()).found):
-                    return frozenset()  # the client can wait for the next version of the node
+            if self._is_upgrading():
+                return frozenset()  # the client can wait for the next version of the node
             raise
+
+    def _is_upgrading(self) -> bool:
+        with suppress(OtpError):
+            try:
+                conditions = self._ask(GetConditions())
+            except Disconnected:  # the old version has just left, and the next one will answer
+                conditions = self._ask(GetConditions())
+            return any(one.kind == "upgrading" for one in conditions.found)
+        return False
 
     def _wake(self) -> frozenset[int]:
         if not self._try_lock(fcntl.LOCK_SH):
@@ -69,7 +78,7 @@ class Server:
         if not rows:
             raise OtpError("it was removed, or its supervisor is not running; see `otp ps`")
         if rows[0].kept:
-            raise OtpError(f"it is kept stopped until `otp start {self.path}`")
+            raise OtpError(f"it is kept stopped until `otp start {shell_word(self.path)}`")
         if state_name(rows[0]) == "standby":
             raise OtpError("it is a singleton that this node does not hold; see `otp ps`")
 
@@ -113,7 +122,7 @@ class Server:
         fcntl.flock(self._lock, fcntl.LOCK_UN)
 
     def _start(self) -> None:
-        advice = f"see `otp logs {self.path}`"
+        advice = f"see `otp logs {shell_word(self.path)}`"
         try:
             started = self._ask(RestartChild(self._id), self._supervisor)
         except SupervisorError as error:
@@ -125,7 +134,7 @@ class Server:
 
     def _check_trial(self, rows: Sequence[ProcessInfo]) -> None:
         """Finds the failures that come after the reply to a start, as they do without `ready`."""
-        advice = f"see `otp logs {self.path}`"
+        advice = f"see `otp logs {shell_word(self.path)}`"
         if state_name(rows[0]) in ("failed", "finished"):
             self.is_on_trial = False
             raise StartFailed(f"it has exited ({rows[0].last_exit}); {advice}")

@@ -10,12 +10,12 @@ import msgspec
 
 from otp.cli.command import (
     Command,
-    check_access,
     is_terminal,
     node_arguments,
     print_answer,
     print_lines,
     prose,
+    require_changeable,
     run_dir,
     tree_lines,
 )
@@ -39,7 +39,7 @@ def _top(arguments: argparse.Namespace) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty() and not (arguments.json or arguments.once):
         from otp.cli.top.screen import Top
 
-        top = Top(folder, tree_lines(), lambda: check_access(arguments, folder, "change"))
+        top = Top(folder, tree_lines(), lambda: require_changeable(arguments, folder))
         top.run(*arguments.notes)
         return
     snapshot = usage.snapshot(folder)

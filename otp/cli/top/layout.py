@@ -31,7 +31,7 @@ from otp.client.control.view import (
     with_stems,
 )
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_of
+from otp.core.status.states import state_of
 from otp.core.text import short_size
 
 FILTER_CHARS_MAX = 60

@@ -18,9 +18,9 @@ from otp.cli.command import connection_to
 from otp.cli.top import layout
 from otp.cli.top.layout import Action, State, press
 from otp.client.control.lifecycle import Lifecycle
-from otp.client.control.own_releases import WrongNode
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.usage import ANSWER_SECONDS_MAX, Sampler, last_lines, sample
+from otp.client.finding import WrongNode
 from otp.core.errors import Disconnected, NotRunning, OtpError
 from otp.core.requests import KillProcess, Subscribe
 
@@ -153,7 +153,7 @@ class Top:
                     result = lifecycle.change(action.name, target)
                     message = f"{action.name} {action.path}: {result}"
         except WrongNode:  # its own text would not fit on the line
-            message = "refused: this is another copy of this project; use --name if you mean it"
+            message = "refused: this is not the node of this folder; use --name if you mean it"
         except (OtpError, EOFError, OSError) as error:
             message = str(error) or NODE_EXITED
         except Exception as error:  # otherwise the screen would show it as running for ever

@@ -7,13 +7,13 @@ from contextlib import closing
 
 from otp.client.client import Channel
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import socket_in
-from otp.core.cluster import IDLE, ClusterView
-from otp.core.errors import OtpError, Undecodable
-from otp.core.paths import is_below, is_within
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import socket_in
+from otp.core.errors import OtpError
+from otp.core.protocol.paths import is_below, is_within
 from otp.core.requests import GetCluster
-from otp.core.text import one_line
+from otp.core.text import one_line, shell_word
+from otp.core.views.cluster import IDLE, ClusterView
 from otp.telemetry.cluster_health import is_settling, lease_problem, not_running, unreachable_text
 
 SETTLE_SECONDS_MAX = 3.0
@@ -34,10 +34,7 @@ def cluster_of(control: ControlConnection, *, wait: bool = False) -> ClusterView
     deadline = end
     progress = None
     while True:
-        try:
-            view: ClusterView | None = control.ask(GetCluster(), timeout=ANSWER_SECONDS_MAX)
-        except Undecodable:  # the node is too old to have one
-            return None
+        view: ClusterView | None = control.ask(GetCluster(), timeout=ANSWER_SECONDS_MAX)
         if view is None or not (wait and is_settling(view)):
             return view
 
@@ -112,5 +109,8 @@ def stop_note(view: ClusterView, address: str) -> str:
         else:
             effect = "runs nowhere now, and moves to the next node that can take it"
         effects.append(f"the singleton {path} {effect}")
-    advice = f"to stop it everywhere, run `otp stop --keep {address}` on every node, standbys first"
+    advice = (
+        f"to stop it everywhere, run `otp stop --keep {shell_word(address)}` on every node, "
+        "standbys first"
+    )
     return "; ".join((*effects, advice))

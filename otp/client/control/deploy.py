@@ -9,27 +9,24 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from otp.client.control.last_output import with_last_output
+from otp.client.control.last_output import with_output_of
 from otp.client.control.lifecycle import problem_with
-from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.own_releases import require_own_link, require_own_node
+from otp.client.control.own_releases import require_own_link
 from otp.client.control.start_check import NotUp, confirm_start
 from otp.client.control.updates import (
-    OLDER_NODE,
     OnProgress,
     carry_out,
     new_id,
     next_step_of,
     notes_of,
 )
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core import phrases
-from otp.core.errors import OtpError, Undecodable
+from otp.core.errors import OtpError
 from otp.core.requests import (
     Deploy,
     DeployedChild,
     DeployInfo,
-    GetReleases,
     Rollback,
     UpdateInfo,
 )
@@ -80,25 +77,12 @@ class Deployment:
             raise OtpError("`migrate` and `no_migrate` contradict each other; pass only one")
         if folder == "":  # probably an unset variable in a script
             raise OtpError("the folder is empty text; leave it out to deploy the current files")
-        try:
-            releases = control.ask(GetReleases(), timeout=ANSWER_SECONDS_MAX)
-        except Undecodable:
-            raise OtpError(f"deploys are not possible: {OLDER_NODE}") from None
-        if force and releases.current and not releases.knows_inputs:
-            raise OtpError(f"--force is not possible: {OLDER_NODE}")
-        if migrate and not releases.can_migrate:
-            raise OtpError(f"--migrate is not possible: {OLDER_NODE}")
-        if no_migrate and not releases.can_skip_migrations:
-            raise OtpError(f"--no-migrate is not possible: {OLDER_NODE}")
+
         self._control = control
         self._seconds = seconds
         self._notes: list[str] = []
         self.request: Deploy | Rollback
         if is_rollback:
-            # A program that loaded 0.7.0 before an upgrade on disk has not checked yet.
-            # Delete in 0.11.0.
-            if is_guessed:
-                require_own_node(control)
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
         from otp.client.control.release_tree import read_release_tree
@@ -136,8 +120,8 @@ class Deployment:
             control, self.request, self._seconds, on_cancel=on_cancel, on_progress=on_progress
         )
         # A worker's exception is already in the message, but a program has only an exit code.
-        if end.state == "failed" and phrases.EXIT_CODE in end.problem:
-            problem = with_last_output(end.problem, control, end.child, begun)
+        if end.state == "failed" and (phrases.EXIT_CODE in end.problem or end.check_output):
+            problem = with_output_of(end, end.problem, control, begun)
             return msgspec.structs.replace(end, problem=problem)
         if end.state == "done" and end.deploy and not end.deploy.dry_run:
             # A child outside the release is added after the commit, and so after the shared trial.

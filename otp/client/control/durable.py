@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from otp.client.client import Client
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import Selection, find
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import socket_in
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import socket_in
 from otp.core.errors import NoProcess, OtpError, SupervisorError
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.requests import GetChildSpec, GetDeclared, NodeInfo, ProcessInfo
-from otp.core.states import lacks_tree
+from otp.core.status.states import lacks_tree
 from otp.core.tree import FRONT, RECORDS, WireSupervisor, walk
 from otp.telemetry.durable_health import GetHealth, Health
 

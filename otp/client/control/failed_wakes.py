@@ -10,14 +10,14 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.core.paths import is_in_any, is_within
+from otp.core.protocol.paths import is_in_any, is_within
 from otp.core.requests import Condition, GetDeclared, ProcessInfo
-from otp.core.states import is_down, state_name
-from otp.core.text import one_line
+from otp.core.status.states import is_down, state_name
+from otp.core.text import one_line, shell_word
 from otp.spec.relays import relayed_paths
 
 if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
+    from otp.client.nodes.control_connection import ControlConnection
 
 IN_TRANSITION = ("starting", "unready", "waiting", "restarting", "recycling", "stopping")
 
@@ -40,7 +40,7 @@ def wake_conditions(
         cause = row.last_exit if _has_failed(row) or _is_trying_again(own) else failure_of(own)
         if cause:
             text = f"failed after a start on demand ({one_line(cause)})"
-            advice = f"see `otp logs {row.path}`, fix the cause, and connect again"
+            advice = f"see `otp logs {shell_word(row.path)}`, fix the cause, and connect again"
             yield Condition("failed_wake", f"{text}; {advice}", row.path, row.failing_since)
 
     for kill in kills:

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Sequence
 from itertools import takewhile
-from typing import Any
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core import phrases
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
-from otp.core.paths import is_within
-from otp.core.requests import NodeInfo
+from otp.core.protocol.paths import is_within
+from otp.core.requests import NodeInfo, UpdateInfo
 from otp.telemetry import log_files
 from otp.telemetry.log_format import LogLine
 
@@ -41,6 +41,21 @@ def with_last_output(problem: str, control: ControlConnection, path: str, since:
     return f"{problem}; last output{whose}: {excerpt}"
 
 
+def with_output_of(end: UpdateInfo, problem: str, control: ControlConnection, since: float) -> str:
+    """Appends what the `check` or the program wrote that has made an update fail."""
+    if end.check_output is None:
+        return with_last_output(problem, control, end.child if end.state == "failed" else "", since)
+    return with_check_output(problem, end)
+
+
+def with_check_output(problem: str, end: UpdateInfo) -> str:
+    """Appends the last lines of the `check` that has made an update fail, if there are any."""
+    if not end.check_output:
+        return problem
+    excerpt = " | ".join(one_line(line, LINE_CHARS_MAX) for line in end.check_output[-LINES_SHOWN:])
+    return f"{problem}; output of the check: {excerpt}"
+
+
 def failed_output(
     run_dir: str, path: str, since: float, until: float = 0.0
 ) -> tuple[str, list[str]]:
@@ -59,6 +74,24 @@ def failed_output(
     except OSError:  # unreadable logs must not hide the problem
         return path, []
     return _last_failure(lines)
+
+
+def errors_since(run_dir: str, path: str, since: float) -> list[str]:
+    """Returns what a program has written to stderr since then, if the node has log files."""
+    found = run_marker.read(run_dir)
+    if found is None or not found.log_dir:
+        return []
+    folder = found.log_dir
+    try:
+        names = log_files.latest_logs(folder, path, FILES_MAX)
+        # A raw file has no streams, and at best whole seconds. So its last lines have to do.
+        if any(log_files.is_raw(folder, name) for name in names):
+            lines = log_files.last_lines(folder, names, LINES_SHOWN, math.floor(since))
+            return [line.line for line in lines if line.line.strip()]
+        lines = _lines_of(folder, path, since)
+    except OSError:
+        return []
+    return [line.line for line in lines if line.stream == "stderr" and line.line.strip()]
 
 
 def old_one_runs(control: ControlConnection, path: str, since: float) -> bool:
@@ -82,9 +115,7 @@ def _read(folder: str, path: str, since: float) -> list[LogLine]:
 
 def _lines_of(folder: str, path: str, since: float, until: float = 0.0) -> list[LogLine]:
     files = log_files.latest_logs(folder, path, FILES_MAX)
-    # A program that ran before an upgrade may have a `last_lines` without this argument.
-    limit: dict[str, Any] = {"until": until} if until else {}
-    lines = log_files.last_lines(folder, files, LINES_READ, since, **limit)
+    lines = log_files.last_lines(folder, files, LINES_READ, since, until=until or math.inf)
     return [line for line in lines if is_within(line.path, path)]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -13,23 +14,26 @@ from msgspec.structs import replace
 
 from otp.client.control import view
 from otp.client.control.cluster import cluster_of, stop_note
-from otp.client.control.last_output import with_last_output
+from otp.client.control.job_runs import wait_for_jobs
+from otp.client.control.last_output import with_output_of
 from otp.client.control.limits import (
     ANSWER_SECONDS_MAX,
     NAMES_MAX,
     POLL_SECONDS_MAX,
     STABLE_SECONDS,
 )
-from otp.client.control.older_nodes import stop_and_start
+from otp.client.control.node_code import is_ours
 from otp.client.control.running_code import notes_for_start
 from otp.client.control.selection import Selection, children_of, find, find_all, root_of
 from otp.client.control.start_check import confirm_start, trial_seconds
-from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update, warnings_of
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import exit_text
+from otp.client.control.tree_file import tree_conditions
+from otp.client.control.updates import OnEvent, carry_out, new_update, warnings_of
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import exit_text
 from otp.core import phrases
 from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError, Undecodable
-from otp.core.paths import is_below, is_within
+from otp.core.node_files import run_marker
+from otp.core.protocol.paths import is_below, is_within
 from otp.core.requests import (
     ChildInfo,
     ChildNews,
@@ -40,14 +44,14 @@ from otp.core.requests import (
     NodeInfo,
     ProcessInfo,
     RestartChild,
+    StartMatched,
     StopChild,
     StopNode,
     Subscribe,
-    TerminateChild,
     UpdateCode,
     UpdateInfo,
 )
-from otp.core.states import (
+from otp.core.status.states import (
     is_off_on_purpose,
     reachable_part,
     should_run,
@@ -56,9 +60,13 @@ from otp.core.states import (
 )
 from otp.core.system.descriptors import is_readable
 from otp.core.system.linux import open_pidfd
+from otp.core.text import shell_word
 from otp.core.tree import is_forgotten
 from otp.spec.diff import spec_at
 from otp.supervisor.state_writer import SAVE_SECONDS_MAX
+
+OnUnstable = Callable[[ProcessInfo], None]
+"""Gets each process that a wait is still waiting for, again and again."""
 
 
 def problem_with(paths: Sequence[str], *, rolling: bool = False, pause: float | None = None) -> str:
@@ -90,12 +98,15 @@ class Lifecycle:
         self._warnings: list[str] = []  # of the last update
         self.failed: UpdateInfo | None = None
         """The update that has raised an error. Its `notes` are all those in the message."""
+        self.signalled: dict[str, float] = {}
+        """The programs that have got their `reload_signal`, with a time just before it."""
         self._skip_data_check = skip_data_check
         self._control = control
         self._tell = on_change
         self.began = time.time()
         self._has_trials = False  # whether the node itself has tried each single program
         self._started: list[str] = []  # also the members of a group that have followed a restart
+        self._launched: list[str] = []  # the same, with programs that have had a trial
         self._on_cancel = on_cancel
         self._seconds = seconds
         self._deadline = time.monotonic() + seconds
@@ -103,11 +114,38 @@ class Lifecycle:
     def _on_change(self, event: ChildNews) -> None:
         if event.state == "started" and not (self._has_trials and event.pid):
             self._started.append(event.path)
+        if event.state == "started":
+            self._launched.append(event.path)
         self._tell(event)
 
     def confirm(self, *, allow_retries: bool = False) -> None:
-        """Checks that all which has been started here stays up: see `confirm_start`."""
+        """Checks that all which has been started here stays up: see `confirm_start`.
+
+        `allow_retries` is `--wait`, which also waits until each job has succeeded.
+        """
         confirm_start(self._control, self._started, self.began, allow_retries=allow_retries)
+        if allow_retries:
+            for path in wait_for_jobs(self._control, self._launched, self.began, self._deadline):
+                self._tell(ChildNews(path, "finished"))
+
+    def edit_note(self) -> str:
+        """Says if the node's file has an edit, since a start uses the tree that the node has."""
+        mark = run_marker.read(self._control.run_dir)
+        if mark is None or not mark.file or not is_ours(self._control):
+            return ""
+        declared = self._control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
+        started = self.rows()[0].started
+        found = tree_conditions(
+            self._control, declared, mark.file, started=started, is_updating=False
+        )
+        kinds = {condition.kind for condition in found}
+
+        name = os.path.basename(mark.file)
+        if "invalid_tree" in kinds:
+            return f"{name} no longer loads; see `otp check`, then apply it with `otp reload`"
+        if "changed_tree" in kinds:
+            return f"{name} has changed, but this command does not apply that; use `otp reload`"
+        return ""
 
     def rows(self) -> list[ProcessInfo]:
         """The processes of the node. Raises OtpError if the node does not reply."""
@@ -170,7 +208,7 @@ class Lifecycle:
     def _conditions(self, kind: str) -> list[Condition]:
         try:
             found = self._control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX).found
-        except OtpError:  # it is too old, or has exited after the stop
+        except OtpError:  # it has exited after the stop
             return []
         return [condition for condition in found if condition.kind == kind]
 
@@ -204,20 +242,14 @@ class Lifecycle:
         return True
 
     def _keep(self, address: str) -> None:
-        try:
-            self._control.ask(KeepStopped(address), timeout=SAVE_SECONDS_MAX + ANSWER_SECONDS_MAX)
-        except Undecodable:
-            raise OtpError(f"--keep is not possible: {OLDER_NODE}") from None
+        self._control.ask(KeepStopped(address), timeout=SAVE_SECONDS_MAX + ANSWER_SECONDS_MAX)
 
     def stop(self, target: Selection) -> None:
         """Shuts down a child, with all below it. It stays stopped. Raises OtpError."""
         supervisor, row = _supervisor_of(target), target.row
         name = row.process if row.dynamic and row.process else target.id
         try:
-            try:
-                self._ask(StopChild(name), supervisor, row.path)
-            except Undecodable:  # an older node
-                self._ask(TerminateChild(name), supervisor, row.path)
+            self._ask(StopChild(name), supervisor, row.path)
         except SupervisorError as error:
             # Its supervisor may have forgotten it since its exit.
             was_dynamic = error.reason == "simple_one_for_one" and row.state == "undefined"
@@ -227,8 +259,14 @@ class Lifecycle:
 
     def start(self, target: Selection) -> None:
         """Starts a stopped child and waits until it is ready. Raises OtpError."""
+        request: RestartChild | StartMatched = RestartChild(target.id)
+        # Only its name asks for a migration that is older than the data.
+        skipped = self._conditions("skipped_migration") if target.by_pattern else []
+        if any(condition.path == target.row.path for condition in skipped):
+            request = StartMatched(target.id)
+
         try:
-            info = self._ask(RestartChild(target.id), _supervisor_of(target), target.row.path)
+            info = self._ask(request, _supervisor_of(target), target.row.path)
         except SupervisorError as error:
             raise _refused(error, target) from error
         # A job (`ready: exit`) has already finished when the answer arrives.
@@ -279,7 +317,10 @@ class Lifecycle:
             raise OtpError(problem)
         rows = self.rows()
         for child in filter(None, (_namesake(rows, path) for path in paths)):
-            on_note(f"this restarts the whole tree; `otp restart {child}` restarts only that child")
+            on_note(
+                f"this restarts the whole tree; `otp restart {shell_word(child)}` "
+                "restarts only that child"
+            )
         targets = _with_stopped(rows, find_all(rows, paths), rolling=rolling)
         left_out = [target.row for target in targets if not _is_taken(rows, target)]
         if len(left_out) == len(targets):
@@ -354,7 +395,8 @@ class Lifecycle:
         for target in targets:
             if target.row.type == "supervisor" and target.row.state == "running":
                 children = children_of(rows, target)
-                chosen += (child for child in children if _runs(rows, child))
+                running = (child for child in children if _runs(rows, child))
+                chosen += (replace(child, by_pattern=True) for child in running)
                 if self._new_code and not children and target.supervisor is not None:
                     chosen.append(target)  # for the keys or replicas that start later
             elif _is_taken(rows, target):
@@ -378,30 +420,29 @@ class Lifecycle:
 
         def on_event(event: ChildNews) -> None:
             reported.add(event.path)
+            if event.state == "reloading":
+                self.signalled[event.path] = begun
             if event.path not in standbys or event.state == "started":
                 self._on_change(event)
 
+        def on_progress(info: UpdateInfo) -> None:
+            # The trial begins with the signal, which may come long after the start of the update.
+            if info.phase == "on trial" and info.child in self.signalled:
+                self.signalled[info.child] = info.since
+
         addresses = tuple(tuple(child.address for child in group) for group in groups)
-        update = new_update(restart=addresses, rolling=rolling, pause=pause)
+        matched = tuple(child.address for child in children if child.by_pattern)
+        update = new_update(restart=addresses, rolling=rolling, pause=pause, matched=matched)
         request = UpdateCode(update, self._skip_data_check) if self._new_code else update
         begun = time.time()
-        try:
-            end = carry_out(self._control, request, self._seconds, on_event, self._on_cancel)
-            self._warnings = [*end.kills, *warnings_of(end)]
-            if end.problem:
-                self.failed = replace(end, notes=tuple(self._warnings))
-                problem = "; ".join((end.problem, *self._warnings))
-                failed = end.child if end.state == "failed" else ""
-                raise OtpError(with_last_output(problem, self._control, failed, begun))
-        except Undecodable:
-            stop_and_start(
-                self._control,
-                groups,
-                rolling=rolling,
-                pause=pause or 0.0,
-                seconds=self._seconds,
-                on_event=on_event,
-            )
+        end = carry_out(
+            self._control, request, self._seconds, on_event, self._on_cancel, on_progress
+        )
+        self._warnings = [*end.kills, *warnings_of(end)]
+        if end.problem:
+            self.failed = replace(end, notes=tuple(self._warnings))
+            problem = "; ".join((end.problem, *self._warnings))
+            raise OtpError(with_output_of(end, problem, self._control, begun))
         for event in self._standbys(children):
             self._on_change(event)
         return reported
@@ -422,15 +463,41 @@ class Lifecycle:
         return self._deadline - time.monotonic()
 
 
+def stop_distant_node(control: ControlConnection, seconds: float) -> int:
+    """Shuts down a node that may understand no request, and returns its pid. Raises OtpError.
+
+    Every version shuts down gracefully at SIGTERM.
+    """
+    pid = control.node_pid()
+    try:
+        pidfd = open_pidfd(pid) if pid else None
+    except ProcessLookupError:
+        return pid
+
+    try:
+        if pid:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        else:  # no signal reaches into another container
+            with suppress(Disconnected):
+                control.ask(StopNode(), timeout=seconds)
+        if not is_readable(control.fileno() if pidfd is None else pidfd, seconds):
+            raise OtpError(f"the node has not exited after {seconds:g} s, and continues to stop")
+    finally:
+        if pidfd is not None:
+            os.close(pidfd)
+    return pid
+
+
 def _is_taken(rows: Sequence[ProcessInfo], target: Selection) -> bool:
     """Whether `otp restart` takes a target: each name, but of a pattern only what should run."""
-    return not target.by_pattern or _runs(rows, target)
+    return not target.by_pattern or target.is_due or _runs(rows, target)
 
 
 def _with_stopped(
     rows: Sequence[ProcessInfo], targets: list[Selection], *, rolling: bool
 ) -> list[Selection]:
-    """If a restart would take no target, those that `otp stop` has stopped count as named.
+    """If a restart would take no target, it takes those that `otp stop` has stopped.
 
     That is a script which stops its workers, migrates, and restarts them with the same pattern.
     """
@@ -442,7 +509,7 @@ def _with_stopped(
             return False
         return row.paused and row.autostart and _is_stopped_for_now(row)
 
-    return [replace(target, by_pattern=not starts(target.row)) for target in targets]
+    return [replace(target, is_due=starts(target.row)) for target in targets]
 
 
 def _is_stopped_for_now(row: ProcessInfo) -> bool:
@@ -496,7 +563,9 @@ def _refused(error: SupervisorError, target: Selection) -> OtpError:
     """An error message with paths, from the supervisor's refusal."""
     path = target.row.path
     texts = {
-        "start_failed": f"{path} {phrases.DID_NOT_START}: {error.detail}; see `otp logs {path}`",
+        "start_failed": (
+            f"{path} {phrases.DID_NOT_START}: {error.detail}; see `otp logs {shell_word(path)}`"
+        ),
         "running": f"{path} is already running; `otp restart` restarts it",
         "restarting": f"{path} is waiting for its next restart; `otp restart` starts it now",
         "standby": f"{path} is on standby: {error.detail}",
@@ -508,27 +577,39 @@ def _refused(error: SupervisorError, target: Selection) -> OtpError:
     return OtpError(texts.get(error.reason) or str(error))
 
 
-def wait_until_stable(run_dir: str, path: str, seconds: float) -> None:
+def wait_until_stable(
+    run_dir: str, path: str, seconds: float, on_unstable: OnUnstable = lambda row: None
+) -> None:
     """Waits until all processes below `path` ("": of the node) run without restarts.
 
     Raises OtpError after `seconds`, or if the node exits.
     """
     with closing(ControlConnection.of(run_dir)) as control:
-        wait_for_stability(control, run_dir, path, seconds)
+        wait_for_stability(control, run_dir, path, seconds, on_unstable)
 
 
-def wait_for_stability(control: ControlConnection, run_dir: str, path: str, seconds: float) -> None:
+def wait_for_stability(
+    control: ControlConnection,
+    run_dir: str,
+    path: str,
+    seconds: float,
+    on_unstable: OnUnstable = lambda row: None,
+) -> None:
     """`wait_until_stable` over an open connection, which it subscribes to reports."""
     try:
         stable_for = trial_seconds(control, control.ask(NodeInfo()))
-        _wait_until_stable(control, path, seconds, stable_for)
+        _wait_until_stable(control, path, seconds, stable_for, on_unstable)
     except (EOFError, Disconnected) as error:
         text = exit_text(run_dir) or "the node exited while starting"
         raise OtpError(text) from error
 
 
 def _wait_until_stable(
-    control: ControlConnection, path: str, seconds: float, stable_for: Mapping[str, float]
+    control: ControlConnection,
+    path: str,
+    seconds: float,
+    stable_for: Mapping[str, float],
+    on_unstable: OnUnstable = lambda row: None,
 ) -> None:
     control.ask(Subscribe())
     root = control.ask(GetDeclared()).tree.id
@@ -549,6 +630,9 @@ def _wait_until_stable(
             names = ", ".join(f"{name}{why.get(name, '')}" for name in [*waiting][:NAMES_MAX])
             text = f"still down or restarting after {view.span(seconds)}: {names or root}"
             raise OtpError(f"{text}; see `otp logs`")
+        for row in rows:
+            if row.path in waiting:
+                on_unstable(row)
         control.report(time.monotonic() + min(remaining, POLL_SECONDS_MAX, *waiting.values()))
 
 

@@ -13,13 +13,14 @@ from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes import previous_release
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.projects import project
 from otp.client.projects.origin import PYTHON_VERSION, Origin
-from otp.core.errors import OtpError
+from otp.core.errors import OtpError, Undecodable
 from otp.core.node_files import run_marker
-from otp.core.protocol.release import CodeError, is_within
-from otp.core.requests import Declared, GetDeclared
+from otp.core.protocol.release import is_within
+from otp.core.requests import Declared, Environment, GetDeclared, GetEnvironment
 from otp.core.system.typed_paths import absolute
 
 
@@ -31,15 +32,22 @@ def is_ours(control: ControlConnection) -> bool:
         return False
 
 
+def node_environment(control: ControlConnection) -> tuple[dict[str, str], str]:
+    """Returns the variables that the node was started with, and its folder. Raises CodeError.
+
+    The node is asked, since /proc hides both from its own user if the node has a capability.
+    """
+    try:
+        found: Environment = control.ask(GetEnvironment(), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:
+        found = previous_release.read_environment(control.node_pid())
+    variables = {os.fsdecode(name): os.fsdecode(value) for name, value in found.variables.items()}
+    return variables, os.fsdecode(found.cwd)
+
+
 def node_environ(control: ControlConnection) -> dict[str, str]:
     """Returns the variables that the node was started with. Raises CodeError."""
-    import psutil  # only here, since `otp call` must start fast
-
-    try:
-        return dict(psutil.Process(control.node_pid()).environ())
-    except psutil.Error as error:
-        text = f"cannot read the node's environment ({error}): use the node's user and group"
-        raise CodeError(text) from None
+    return node_environment(control)[0]
 
 
 def usable_origin(control: ControlConnection, declared: Declared) -> Origin | None:

@@ -12,11 +12,13 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from otp.client.control_connection import ControlConnection
+from otp.client.control.previous_release import expands_references
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.projects.origin import OTP_VERSION, Origin
-from otp.client.starting.upgradable import RESTART, USE_UPGRADE, obstacle, version_order
+from otp.client.starting.upgradable import RESTART, USE_UPGRADE, obstacle
+from otp.core.protocol.versions import is_older
 from otp.core.requests import Condition, Declared, ProcessInfo
-from otp.core.states import exit_kind, state_name
+from otp.core.status.states import exit_kind, state_name
 from otp.core.system.safe_paths import open_regular
 from otp.core.tree import WireChild, walk
 
@@ -69,7 +71,9 @@ def env_conditions(
         source = spec.env_file.files, spec.limits.user if spec.limits else None
         try:
             if source not in on_disk:
-                on_disk[source] = environment.read_all(*source)
+                on_disk[source] = environment.read_all(
+                    *source, expands=expands_references(declared)
+                )
         except environment.EnvFileError as error:
             yield Condition("changed_env", f"{error}; the next start of the node needs this file")
             return
@@ -94,34 +98,39 @@ def version_conditions(
     """Compares the node's version of otp with its own installation, and then with this command."""
     origin = Origin.of(declared.fixed)
     if origin is None:
+        if control is not None:
+            yield from older_command(control.node_version())
         return
 
     runs = f"the node runs otp {origin.otp_version}"
     installed = installed_version(origin)
     if installed != origin.otp_version:
         how = _way_to_version(control, declared, installed)
-        if how == USE_UPGRADE and version_order(installed) < version_order(origin.otp_version):
+        if how == USE_UPGRADE and is_older(installed, origin.otp_version):
             how = "use `otp upgrade --downgrade`"
         yield Condition("newer_otp", f"{runs}, but {installed} is installed; {how}")
-    elif version_order(OTP_VERSION) > version_order(origin.otp_version):
+    elif is_older(origin.otp_version, OTP_VERSION):
         text = f"{runs}, but this command is {OTP_VERSION}, from another installation"
         how = _way_to_version(control, declared, OTP_VERSION)
         if how == RESTART:
             how = f"upgrade the node's otp, and {RESTART}"
         yield Condition("newer_otp", f"{text}; {how}")
-    elif version_order(OTP_VERSION) < version_order(origin.otp_version):
-        text = f"{runs}, but this command is {OTP_VERSION}, and may miss its problems"
-        yield Condition("older_command", f"{text}; use `{origin.executable} -m otp`")
+    else:
+        yield from older_command(origin.otp_version, f"`{origin.executable} -m otp`")
+
+
+def older_command(node_version: str, instead: str = "the node's otp") -> Iterator[Condition]:
+    """Yields a warning if the node is newer than this command."""
+    if is_older(OTP_VERSION, node_version):
+        text = f"the node runs otp {node_version}, but this command is {OTP_VERSION}"
+        yield Condition("older_command", f"{text}, and may miss its problems; use {instead}")
 
 
 def _way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:
     if obstacle(declared, version):
         return RESTART
-    try:
-        from otp.client.control.upgrade import way_to_version
-    except ImportError:
-        # A program of 0.8.0 has loaded this file late, and has no such requests. Delete in 0.12.0.
-        return USE_UPGRADE
+    from otp.client.control.upgrade import way_to_version  # only for a node of another version
+
     return way_to_version(control, declared, version)
 
 

@@ -9,12 +9,12 @@ from contextlib import contextmanager, nullcontext
 
 import msgspec
 
+from otp.client.control.declared_tree import declared_by
 from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
 from otp.client.control.node_code import as_node_names, usable_origin
-from otp.client.control.older_nodes import declared_by
 from otp.client.control.reload import check_project, code_notes, compare, extent_of, reload
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.starting.fixed_options import cluster_of, option_notes
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker

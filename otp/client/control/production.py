@@ -1,24 +1,20 @@
 """Handles a reload or deploy that adds or removes `production: true`.
 
-The restart limits are ordinary fields by then, so they change at once, even on a node that is
-older than the line. Whether the node itself is in production is fixed at its start.
+The restart limits are ordinary fields by then, so they change at once. Whether the node itself is
+in production is fixed at its start.
 """
 
 from __future__ import annotations
 
+from otp.client.control import previous_release
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor, with_production
-from otp.spec.restart_limit import KNOWS_RETRIES, without_retries
 from otp.spec.tree import ProductionRoot, Supervisor
 
 
 def marked_like(declared: Declared, new: WireSupervisor) -> WireSupervisor:
-    """Returns the new tree with the `production` that the node was started with.
-
-    A node that does not know `retries` has a limit everywhere, so that is no difference either.
-    """
-    if KNOWS_RETRIES and not declared.has_retries:
-        new = without_retries(new)
+    """Returns the new tree with the `production` that the node was started with."""
+    new = previous_release.with_known_limits(declared, new)
     return with_production(new, declared.tree.production)
 
 

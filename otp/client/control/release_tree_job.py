@@ -5,6 +5,7 @@ It runs in a short-lived process with the interpreter, path and variables of tha
 
 from __future__ import annotations
 
+import copy
 import os
 import sys
 from collections.abc import Iterator, Mapping
@@ -121,7 +122,7 @@ def _import_all(tree: Supervisor) -> None:
 
 def _in_folder(problem: Problem) -> Problem:
     """Names the file that has the mistake, since the link still leads to a good one."""
-    return replace(problem, file=problem.file and next_release.redirected(problem.file))
+    return copy.replace(problem, file=problem.file and next_release.redirected(problem.file))
 
 
 def through_link(value: Any, folder: str, link: str) -> Any:

@@ -8,9 +8,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
 import msgspec
-import psutil
 from msgspec.structs import replace
 
+from otp.client.control.declared_tree import (
+    declared_by,
+    require_known_fields,
+)
 from otp.client.control.diff import (
     DiffLine,
     finished_jobs,
@@ -18,14 +21,9 @@ from otp.client.control.diff import (
     lines,
 )
 from otp.client.control.inherit_env import withheld_notes
+from otp.client.control.last_output import with_check_output
 from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
-from otp.client.control.node_code import searching, usable_origin
-from otp.client.control.older_nodes import (
-    change_tree,
-    declared_by,
-    has_updates,
-    require_known_fields,
-)
+from otp.client.control.node_code import node_environ, searching, usable_origin
 from otp.client.control.production import production_notes
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
@@ -38,13 +36,14 @@ from otp.client.control.singletons import (
     untested_notes,
 )
 from otp.client.control.start_check import NodeExited, NotUp, confirm_start
-from otp.client.control.updates import OLDER_NODE, carry_out, new_update
+from otp.client.control.updates import carry_out, new_update, warnings_of
 from otp.client.control.variables import Variables
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.starting.fixed_options import cluster_of
 from otp.core import pickling
-from otp.core.errors import OtpError, Problem, SpecError, Undecodable
-from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
+from otp.core.errors import OtpError, Problem, SpecError
+from otp.core.protocol.release import CodeError
+from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded, UpdateCode
 from otp.core.system.typed_paths import absolute, rebased
 from otp.core.tree import (
     WireChild,
@@ -56,6 +55,7 @@ from otp.spec.code_path import worker_folders
 from otp.spec.diff import (
     Replace,
     changes_placement,
+    digest,
     is_restarted,
     merged,
     parse_count,
@@ -130,7 +130,7 @@ def scale(
         number, is_change = parse_count(count)
     except ValueError as error:
         raise OtpError(str(error)) from None
-    declared, sent = declared_by(control, as_started=False)
+    declared, _ = declared_by(control, as_started=False)
     old = expanded(declared.tree)
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     try:
@@ -145,20 +145,11 @@ def scale(
     request = new_update(scale=(address, count if is_change else number or "0"))
     after = before + number if is_change else number
     began = time.time()
-    try:
-        end = carry_out(control, request, seconds, on_cancel=on_cancel)
-        problem = end.problem
-        before, after = end.scaled or (before, after)
-    except Undecodable:  # an older node takes only the final number, and not 0
-        if after == 0:
-            raise OtpError(f"cannot scale to 0: {OLDER_NODE}") from None
-        try:
-            new = scaled(old, ids, count)
-        except ValueError as error:
-            raise OtpError(f"{joined(old, *ids)}: {error}") from None
-        problem = change_tree(control, sent, new, seconds, on_cancel, (address, after)).problem
-    if problem:
-        raise OtpError(problem)
+    end = carry_out(control, request, seconds, on_cancel=on_cancel)
+    if end.problem:
+        raise OtpError(end.problem)
+
+    before, after = end.scaled or (before, after)
     added = [joined(old, *ids, str(index)) for index in range(before, after)]
     confirm_start(control, added, began)
     for note in scale_notes(declared, rows, joined(old, *ids)):
@@ -179,16 +170,13 @@ def reload(
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
     began = time.time()
     # Also without changes: a file that was put right again ends the failure in `otp status`.
-    result = change_tree(
-        control,
-        diff.sent,
-        diff.new,
-        seconds,
-        on_cancel,
-        new_code=new_code,
-        skip_data_check=skip_data_check,
-        on_note=on_note,
-    )
+    update = new_update(tree=diff.new, seen=digest(diff.sent))
+    request = UpdateCode(update, skip_data_check) if new_code else update
+    end = carry_out(control, request, seconds, on_cancel=on_cancel)
+    for note in warnings_of(end):
+        on_note(note)
+
+    result = Reloaded(end.changes, end.done, with_check_output(end.problem, end))
     if not result.problem:
         # The node has tried the programs that it has replaced one by one, but no others.
         specs = walk(expanded(diff.new), f"{diff.new.id}/")
@@ -243,8 +231,8 @@ def compare(
     declared, sent = declared_by(control, as_started=True)
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     node, variables = rows[0], Variables(os.environ)
-    with suppress(psutil.Error):  # this user may not read the environment of the node
-        variables.update(psutil.Process(node.pid).environ())
+    with suppress(CodeError):  # this user may not read the environment of the node
+        variables.update(node_environ(control))
     origin = usable_origin(control, declared)
     old = expanded(declared.tree)
     with searching(origin.path if origin else ()):
@@ -256,7 +244,7 @@ def compare(
     about_production = production_notes(declared, tree)
     notes = variables.notes(os.environ) + about_production + withheld_notes(declared, tree)
     new = spelled_like(old, new, declared.folder)
-    require_known_fields(control, new, sent)
+    require_known_fields(declared, new, sent)
     try:
         changes = plan(old, new)
     except ValueError as error:
@@ -264,7 +252,7 @@ def compare(
         raise SpecError([Problem(text)]) from None
     notes += check(node.path, declared, new)
     notes += removal_notes(declared, new)
-    by_path, is_older = {row.path: row for row in rows}, not has_updates(sent)
+    by_path = {row.path: row for row in rows}
     standbys = standby_paths(rows)
 
     def restarts(change: Replace) -> bool:
@@ -276,7 +264,7 @@ def compare(
         row = by_path.get(path)
         runs = row is not None and row.state != "undefined"
         stays, finished = row is not None and (row.kept or row.waits), path in declared.finished
-        return is_older or is_restarted(old, change, runs=runs, finished=finished, stays=stays)
+        return is_restarted(old, change, runs=runs, finished=finished, stays=stays)
 
     notes += finished_jobs(old, changes, restarts)
     running = {row.path for row in rows if row.state != "undefined"}
@@ -292,7 +280,7 @@ def spelled_like(old: WireSupervisor, new: WireSupervisor, folder: str) -> WireS
     """Returns `new` with the paths of `old`, where they differ only in the way to the project.
 
     `folder` is that of the node's file. This shell may have come there by another link, or by
-    none, and older nodes have resolved the link.
+    none.
     """
     ways = {folder} if folder else set()
     with suppress(FileNotFoundError):  # the current folder was deleted

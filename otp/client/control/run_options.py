@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from otp.core.paths import is_below, is_within
+from otp.core.protocol.paths import is_below, is_within
 from otp.spec.tree import ChildSpec, Spec, Supervisor, paths
 
 GIVE_UP = "wait 1m"

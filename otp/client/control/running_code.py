@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.core.errors import Undecodable
 from otp.core.protocol.release import NOT_COMPARED, UNSAVED
 from otp.core.requests import GetDeclared, GetReleases, ProcessInfo, ReleaseInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 
 if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
+    from otp.client.nodes.control_connection import ControlConnection
 
 COMPARE_SECONDS_MAX = 3.0
 """How long to wait while the node reads the project's files. A slow disk must not fail a check."""
@@ -23,23 +22,19 @@ STRICT_SECONDS_MAX = 30.0
 
 
 def releases_of(control: ControlConnection, *, compare: bool, seconds: float = 0.0) -> ReleaseInfo:
-    """Returns the releases of a node; none if it is too old to have any. Raises OtpError."""
-    from otp.client.control_connection import NoReplyInTime  # late: `--help` needs no client
+    """Returns the releases of a node. Raises OtpError."""
+    from otp.client.nodes.control_connection import NoReplyInTime  # late: `--help` needs no client
 
     if not seconds:
         seconds = COMPARE_SECONDS_MAX if compare else ANSWER_SECONDS_MAX
     try:
         info: ReleaseInfo = control.ask(GetReleases(compare), timeout=seconds)
-    except Undecodable:
-        return ReleaseInfo(problem="this node is too old for `otp deploy`; restart it")
     except NoReplyInTime:
         if not compare:
             raise
         info = releases_of(control, compare=False)
         advice = "check the machine's load, its disk and git"
         return _skipped(control, info, f"that took more than {seconds:g} s; {advice}")
-    if compare and not (info.on_disk or info.knows_inputs):  # an older node gives no reason
-        return _skipped(control, info, "the node cannot read them; see `otp deploy --dry-run`")
     return info
 
 
@@ -68,7 +63,7 @@ def notes_for_start(
         return []
     releases = releases_of(control, compare=True)
     notes = old_code_notes(releases, workers, paths)
-    if notes and adds and releases.on_disk and releases.knows_inputs:  # not in an older node
+    if notes and adds and releases.on_disk:
         notes[0] += " (an added child gets them only if its module or class is new)"
     return notes
 

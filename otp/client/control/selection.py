@@ -9,9 +9,9 @@ import msgspec
 from otp.client.control.view import standby_problem
 from otp.core.errors import OtpError
 from otp.core.messages import Via, all_keys, parse_via
-from otp.core.paths import is_below
+from otp.core.protocol.paths import is_below
 from otp.core.requests import ProcessInfo
-from otp.core.text import KEY_DISPLAY_CHARS, format_value
+from otp.core.text import KEY_DISPLAY_CHARS, format_value, shell_word
 from otp.core.tree import WireSupervisor
 from otp.spec.paths import (
     ONE_PROCESS,
@@ -29,13 +29,15 @@ class Selection(msgspec.Struct, frozen=True):
     """The process or supervisor that PATH selects.
 
     `supervisor` is the address of its supervisor, None for the root and for the node's own
-    processes. `id` is its id there. `by_pattern`: nobody has typed its name.
+    processes. `id` is its id there. `by_pattern`: nobody has typed its name. `is_due`: a restart
+    takes it all the same, although it is stopped.
     """
 
     row: ProcessInfo
     supervisor: str | None
     id: str
     by_pattern: bool = False
+    is_due: bool = False
 
     @property
     def address(self) -> str:
@@ -65,7 +67,7 @@ def find(rows: Sequence[ProcessInfo], path: str) -> Selection:
             root = root_of(rows).path
             raise OtpError(
                 f"no process 'all'; write '*' in quotes for each child, or {root} for the root, "
-                f"as in `otp restart {root}`"
+                f"as in `otp restart {shell_word(root)}`"
             )
         guess = suggestion(path, entries)
         raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
@@ -82,7 +84,7 @@ def refuse_standbys(rows: Iterable[ProcessInfo]) -> None:
 def _find_key(rows: Sequence[ProcessInfo], via: Via) -> Selection:
     """Returns the current process of a key of a child with `per_key`. Raises OtpError."""
     group = find(rows, via.group).row.path
-    advice = f"choose a path from `otp ps {group}`"
+    advice = f"choose a path from `otp ps {shell_word(group)}`"
     if len(via.key) > KEY_DISPLAY_CHARS:  # rows have only its beginning, which others may share
         raise OtpError(f"the key {format_value(via.key)} is too long to look up; {advice}")
     for row in rows:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from otp.client.control.inherit_env import as_known
+from otp.client.control.previous_release import as_known
 from otp.client.control.production import marked_like
 from otp.client.starting.fixed_options import cluster_of
 from otp.core.errors import Problem, SpecError
 from otp.core.requests import Declared, ProcessInfo
-from otp.core.states import state_name
+from otp.core.status.states import state_name
 from otp.core.tree import WireSupervisor
 from otp.spec import encode
 from otp.spec.diff import notes_on_removed_singletons, singleton_paths

@@ -7,8 +7,6 @@ from typing import NamedTuple
 import msgspec
 
 from otp.client.control.view import release_text, span, uptime
-from otp.core.cluster import ClusterView
-from otp.core.jobs import JobsView
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -18,8 +16,10 @@ from otp.core.requests import (
     ReleaseInfo,
     UpdateInfo,
 )
-from otp.core.states import is_down, pids_of
+from otp.core.status.states import is_down, pids_of
 from otp.core.text import short_size
+from otp.core.views.cluster import ClusterView
+from otp.core.views.jobs import JobsView
 from otp.telemetry.health import Facts, NodeWarning, judge
 
 LOG_LINES = 200

@@ -16,7 +16,7 @@ import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import find_all, refuse_standbys
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
 from otp.core.system import stacks
@@ -51,12 +51,8 @@ def read_stacks(control: ControlConnection, paths: Sequence[str]) -> list[Worker
     """Returns the stacks of all workers at and below the paths. Raises OtpError."""
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     workers = _workers(rows, paths)
-    pids = {row.type: row.pid for row in reversed(rows)}  # fork servers follow the zygote
-    if control.node_pid() != pids["node"]:
+    if control.node_pid() != rows[0].pid:
         raise OtpError("the node runs in another PID namespace; run this command in its container")
-    with suppress(OSError), _stack_file(pids["zygote"]) as (name, _):
-        if not name:
-            raise OtpError("the node runs an older version of otp; restart it to see stacks")
     with ThreadPoolExecutor(PARALLEL_MAX) as threads:
         return [*threads.map(_stack_of, workers.values(), workers.keys())]
 

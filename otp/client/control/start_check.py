@@ -3,8 +3,8 @@
 Without `ready`, a program counts as started once it is executed, and a supervisor counts as started
 while it retries a child. So the reply of the node does not yet back a report of success.
 
-The check only reads the node's reports. It changes nothing about restarts, costs a crash no time,
-and works with older nodes.
+The check only reads the node's reports. It changes nothing about restarts, and costs a crash no
+time.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from posixpath import basename, dirname
 
 from otp.client.control.last_output import with_last_output
 from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
-from otp.client.control_connection import REPORTS_MAX, ControlConnection
-from otp.client.run_dir import exit_text
+from otp.client.nodes.control_connection import REPORTS_MAX, ControlConnection
+from otp.client.nodes.run_dir import exit_text
 from otp.core.errors import Disconnected, NoProcess, NotRunning, OtpError, SupervisorError
 from otp.core.messages import NORMAL, RECYCLED
-from otp.core.paths import is_below, is_in_any
+from otp.core.protocol.paths import is_below, is_in_any
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.requests import GetChildSpec, GetDeclared, NodeInfo, ProcessInfo, RecentReports
-from otp.core.states import lacks_tree
-from otp.core.text import one_line
+from otp.core.status.states import lacks_tree
+from otp.core.text import one_line, shell_word
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_replica_by_hand
 from otp.updates.deploy_plan import stable_seconds
@@ -41,7 +41,7 @@ class NotUp(OtpError):
     """
 
     def __init__(self, cause: str, path: str = "", with_output: str = "") -> None:
-        super().__init__(f"{with_output or cause}; see `otp logs {path}`")
+        super().__init__(f"{with_output or cause}; see `otp logs {shell_word(path)}`")
         self.cause = cause
         self.path = path
 

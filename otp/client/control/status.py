@@ -11,16 +11,20 @@ from otp.client.control.cluster import cluster_of
 from otp.client.control.failed_wakes import wake_conditions
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.node_code import is_ours
-from otp.client.control.notes import env_conditions, stopped_conditions, version_conditions
+from otp.client.control.notes import (
+    env_conditions,
+    older_command,
+    stopped_conditions,
+    version_conditions,
+)
 from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_MAX, releases_of
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.tree_file import tree_conditions
 from otp.client.control.updates import including, list_updates
-from otp.client.control_connection import ControlConnection
-from otp.core.errors import OtpError, Undecodable
-from otp.core.jobs import JobsView
+from otp.client.nodes.control_connection import ControlConnection
+from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
-from otp.core.paths import is_below, is_in_any
+from otp.core.protocol.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -37,8 +41,9 @@ from otp.core.requests import (
     ProcessInfo,
     UpdateInfo,
 )
-from otp.core.states import has_failed_run, is_down
+from otp.core.status.states import has_failed_run, is_down
 from otp.core.tree import FRONT
+from otp.core.views.jobs import JobsView
 from otp.telemetry.durable_health import Health
 from otp.telemetry.health import Facts, assess
 from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (public with Status)
@@ -186,11 +191,10 @@ def _file_conditions(
     # Workers from Python may have large arguments. For them, `undeployed_code` shows an upgrade.
     has_workers = any(row.type == "worker" and not is_below(row.path, "otp") for row in rows)
     if (has_workers and not (file or has_env_file)) or not is_ours(control):
+        if is_whole:
+            yield from older_command(mark.otp_version)
         return
-    try:
-        declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # the node is too old to have an origin
-        return
+    declared: Declared = control.ask(GetDeclared(as_started=True), timeout=ANSWER_SECONDS_MAX)
 
     if file:
         started = rows[0].started
@@ -205,36 +209,24 @@ def _file_conditions(
 
 def conditions_of(control: ControlConnection) -> Conditions:
     """Returns the problems that only the node itself knows of. Raises OtpError."""
-    try:
-        conditions: Conditions = control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # the node is too old to keep them
-        return Conditions()
+    conditions: Conditions = control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX)
     return conditions
 
 
 def call_stats(control: ControlConnection) -> list[CallStats]:
     """Returns the stats of the children that have been called. Raises OtpError."""
-    try:
-        return list(control.ask(GetCallStats(), timeout=ANSWER_SECONDS_MAX))
-    except Undecodable:  # the node is too old to count calls
-        return []
+    return list(control.ask(GetCallStats(), timeout=ANSWER_SECONDS_MAX))
 
 
 def certificates_of(control: ControlConnection) -> Certificates:
     """Returns the certificates that the node uses. Raises OtpError."""
-    try:
-        certificates: Certificates = control.ask(GetCertificates(), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # the node is too old to watch them
-        return Certificates()
+    certificates: Certificates = control.ask(GetCertificates(), timeout=ANSWER_SECONDS_MAX)
     return certificates
 
 
 def jobs_of(control: ControlConnection) -> JobsView:
     """Returns what the node knows about its jobs. Raises OtpError."""
-    try:
-        view: JobsView = control.ask(GetJobs(), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # the node is too old to record runs
-        return JobsView()
+    view: JobsView = control.ask(GetJobs(), timeout=ANSWER_SECONDS_MAX)
     return view
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from otp.client.control.node_code import node_environ
 from otp.client.control.production import marked_like, production_notes
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.projects.origin import OTP_VERSION, Origin
 from otp.core.errors import OtpError, SpecError
 from otp.core.imports import importer
@@ -88,16 +88,17 @@ def _is_as_loaded(file: str, started: float) -> bool:
 
 
 def differs(declared: Declared, tree: Supervisor) -> bool:
-    """Whether a reload would change anything, unless that is only because of new code."""
+    """Whether a reload would change anything, other than for new code or `otp scale`."""
     from msgspec.structs import replace
 
-    from otp.client.control.inherit_env import as_known
+    from otp.client.control.previous_release import as_known
     from otp.client.control.reload import align, spelled_like
     from otp.client.control.run_options import RunOptions
     from otp.client.starting.fixed_options import cluster_of
     from otp.spec import encode
     from otp.spec.diff import merged, plan
     from otp.spec.replicas import expanded
+    from otp.spec.scaling import with_scaling
 
     def with_code(was: WireChild, now: WireChild) -> WireChild:
         if not (was.payload and now.payload):
@@ -109,6 +110,7 @@ def differs(declared: Declared, tree: Supervisor) -> bool:
     tree = RunOptions.of(declared.fixed).applied_to(tree)
     try:
         new = expanded(encode.tree(tree, cluster_of(declared), imports=False))
+        new = with_scaling(new, old, declared.file_sizes)
         new = as_known(declared, new, True, False)
         new = spelled_like(old, align(old, merged(old, new, with_code)), declared.folder)
         return bool(plan(old, marked_like(declared, new)))

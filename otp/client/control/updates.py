@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from otp.client.control import view
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.core.errors import Disconnected, OtpError, Undecodable
+from otp.core.errors import Disconnected, OtpError
 from otp.core.requests import (
     CancelUpdate,
     ChildNews,
@@ -28,13 +28,12 @@ from otp.core.requests import (
 from otp.telemetry.health import noun_for
 
 if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
+    from otp.client.nodes.control_connection import ControlConnection
 
 OnEvent = Callable[[ChildNews], None]
 OnProgress = Callable[[UpdateInfo], None]
 WATCH_SECONDS_MAX = 3600.0
 """Without a timeout, a command asks the node again after this time."""
-OLDER_NODE = "this node is older than the command; restart it"
 _STEPS: dict[DeployStep, str] = {
     "saving": "saving the code",
     "importing": "importing the code",
@@ -70,16 +69,12 @@ def carry_out(
     """Has the node carry out an update, and returns its end. Ctrl-C cancels it.
 
     `on_cancel` is called if the cancelled update still has to finish its current process.
-    Raises Undecodable if the node is too old for the request, and what `follow` raises.
+    Raises what `follow` raises.
     """
     id = request.update.id if isinstance(request, UpdateCode) else request.id
     try:
         info = control.ask(request, timeout=ANSWER_SECONDS_MAX)
         return follow(control, info, seconds, on_event, on_progress)
-    except Undecodable:
-        if isinstance(request, UpdateCode):  # a fallback would restart the old code
-            raise OtpError(f"--new-code is not possible: {OLDER_NODE}") from None
-        raise
     except KeyboardInterrupt:
         with suppress(OtpError, OSError), closing(control.another()) as other:
             if not other.ask(CancelUpdate(id), timeout=ANSWER_SECONDS_MAX).has_ended:
@@ -95,7 +90,7 @@ def follow(
     on_progress: OnProgress = lambda info: None,
 ) -> UpdateInfo:
     """Returns the end of an update. Raises OtpError after `seconds` plus trials and pauses."""
-    from otp.client.control_connection import NoReplyInTime  # late: `--help` needs no client
+    from otp.client.nodes.control_connection import NoReplyInTime  # late: `--help` needs no client
 
     deadline = time.monotonic() + seconds
     seen = 0
@@ -240,9 +235,6 @@ def _span(seconds: float) -> str:
 
 
 def list_updates(control: ControlConnection, seconds: float) -> list[UpdateInfo]:
-    """Returns the updates of a node; none if it is too old to have any."""
-    try:
-        infos: list[UpdateInfo] = control.ask(ListUpdates(), timeout=seconds)
-    except Undecodable:
-        return []
+    """Returns the updates of a node. Raises OtpError."""
+    infos: list[UpdateInfo] = control.ask(ListUpdates(), timeout=seconds)
     return infos

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control_connection import ControlConnection, NoReplyInTime
+from otp.client.nodes.control_connection import ControlConnection, NoReplyInTime
 from otp.client.starting.upgradable import RESTART, USE_UPGRADE, obstacle
 from otp.core.errors import Disconnected, NotRunning, OtpError
-from otp.core.requests import AwaitUpgrade, Declared, Upgrade, UpgradeRefusal, UpgradeResult
+from otp.core.requests import (
+    AwaitUpgrade,
+    Declared,
+    GetConditions,
+    Upgrade,
+    UpgradeRefusal,
+    UpgradeResult,
+)
 
 SETTLE_SECONDS_MAX = 2.0
 """How long a refusal may take to pass, such as that of a child between two runs of `recycle`."""
@@ -32,7 +39,8 @@ def outcome_of(run_dir: str, seconds: float) -> UpgradeResult:
     """Waits so long for each version that the node runs. Raises OtpError."""
     for _ in range(VERSIONS_MAX):
         try:
-            with closing(ControlConnection.of(run_dir)) as control:
+            # Between two versions, the node's marker names none.
+            with closing(ControlConnection.of(run_dir, any_version=True)) as control:
                 result: UpgradeResult = control.ask(AwaitUpgrade(), timeout=seconds)
         except Disconnected:  # each `execve` closes the connection, but the socket keeps listening
             continue
@@ -43,6 +51,30 @@ def outcome_of(run_dir: str, seconds: float) -> UpgradeResult:
             raise OtpError(text) from None
         return result
     raise OtpError("the node has exited, and its programs with it; see `otp logs`, and start it")
+
+
+def is_upgrading(run_dir: str) -> bool:
+    """Returns whether an upgrade is under way. False if the node is gone, or does not answer."""
+    for _ in range(VERSIONS_MAX):
+        try:
+            with closing(ControlConnection.of(run_dir)) as control:
+                found = control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX).found
+        except Disconnected:
+            continue
+        except OtpError:
+            break
+        return any(condition.kind == "upgrading" for condition in found)
+    return False
+
+
+def has_survived(run_dir: str) -> bool:
+    """Returns whether a node that has closed a connection still runs, as after an `execve`."""
+    if is_upgrading(run_dir):
+        return True
+    with suppress(OtpError), closing(ControlConnection.of(run_dir)) as control:
+        control.ask(GetConditions(), timeout=ANSWER_SECONDS_MAX)
+        return True
+    return False
 
 
 def way_to_version(control: ControlConnection | None, declared: Declared, version: str) -> str:

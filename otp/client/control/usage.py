@@ -11,12 +11,11 @@ from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, UpdateDisplay, Usage
 from otp.client.control.status import call_stats, certificates_of, conditions_of, jobs_of
 from otp.client.control.updates import describe, list_updates
-from otp.client.control_connection import ControlConnection
-from otp.core.errors import Undecodable
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.node_files import run_marker
-from otp.core.paths import is_within
+from otp.core.protocol.paths import is_within
 from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
-from otp.core.states import pids_of
+from otp.core.status.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
 from otp.telemetry.health import LastComparison
@@ -104,10 +103,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
 
 
 def _metrics(control: ControlConnection) -> tuple[Metric, ...]:
-    try:
-        return tuple(control.ask(GetMetrics(), timeout=ANSWER_SECONDS_MAX))
-    except Undecodable:  # the node is too old to have any
-        return ()
+    return tuple(control.ask(GetMetrics(), timeout=ANSWER_SECONDS_MAX))
 
 
 def _updates(control: ControlConnection) -> tuple[UpdateDisplay, ...]:

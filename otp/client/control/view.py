@@ -7,9 +7,17 @@ from typing import Any
 
 import msgspec
 
-from otp.core.paths import is_below
+from otp.core.protocol.paths import is_below
 from otp.core.requests import ProcessInfo
-from otp.core.states import STATES, has_failed_run, is_down, is_in_crash_loop, state_name, state_of
+from otp.core.status.states import (
+    STATES,
+    has_failed_run,
+    is_down,
+    is_in_crash_loop,
+    state_name,
+    state_of,
+)
+from otp.core.text import aligned, width_of
 from otp.core.text import one_line as one_line  # noqa: PLC0414 (part of every view)
 
 Paint = Callable[[str, str], str]
@@ -18,7 +26,6 @@ Paint = Callable[[str, str], str]
 STYLES = {"good": "32", "busy": "33", "bad": "31", "faint": "2", "bold": "1"}
 """ANSI codes."""
 HEADINGS: tuple[str, ...] = ("PATH", "TYPE", "STATE", "PID", "UP", "RESTARTS", "LAST EXIT")
-_STATE = HEADINGS.index("STATE")
 _RIGHT = tuple(map(HEADINGS.index, ("PID", "UP", "RESTARTS")))
 LAST_EXIT_CHARS = 30
 """A longer last exit moves only the release in its own line, so that the others do not wrap."""
@@ -127,30 +134,17 @@ def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list
         pid, up = str(row.pid or ""), uptime(row, now) if row.started else ""
         state, rest = state_text(row, now), f"{one_line(row.last_exit)} {second_text(row)}".strip()
         rest = f"{rest} {key_text(row)}".strip()
+        if style := state_of(row).style:
+            state = paint(state, style)
         cells.append((row.path, row.type, state, pid, up, str(row.restarts), rest))
     if any(release_text(row) for row in rows if row.type != "zygote"):
-        width = min(max(len(line[-1]) for line in cells), LAST_EXIT_CHARS)
+        width = min(max(width_of(line[-1]) for line in cells), LAST_EXIT_CHARS)
         for index, release in enumerate(("RELEASE", *map(release_text, rows))):
             *first, last = cells[index]
-            cells[index] = (*first, f"{last.ljust(width)}  {release}")
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    styles = ["bold"] + [state_of(row).style for row in rows]
-    return [
-        _table_line(line, widths, style, paint) for line, style in zip(cells, styles, strict=True)
-    ]
-
-
-def _table_line(cells: Sequence[str], widths: Sequence[int], style: str, paint: Paint) -> str:
-    padded = [
-        cell.rjust(width) if column in _RIGHT else cell.ljust(width)
-        for column, (cell, width) in enumerate(zip(cells, widths, strict=True))
-    ]
-    padded[-1] = cells[-1]
-    if style == "bold":
-        return paint("  ".join(padded).rstrip(), style)
-    if style:
-        padded[_STATE] = paint(padded[_STATE], style)
-    return "  ".join(padded).rstrip()
+            padding = " " * (width - width_of(last))
+            cells[index] = (*first, f"{last}{padding}  {release}")
+    heading, *lines = aligned(cells, _RIGHT)
+    return [paint(heading, "bold"), *lines]
 
 
 def state_text(row: ProcessInfo, now: float) -> str:

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
-from otp.client.handles import older_connections
 from otp.core.messages import Address
 from otp.worker import gen_server, process_end
 from otp.worker.handles import Arrival, Handle, own_socket
@@ -61,11 +60,7 @@ def _awaiting_ref(socket: str, server: Any) -> Any:
             "this handle is for asyncio, but no event loop is running here; await its calls in an "
             "`async def`, or send a blocking handle"
         ) from None
-    if hasattr(gen_server, "event_loop"):
-        actor_loop = gen_server.event_loop
-    else:
-        actor_loop = older_connections.event_loop(server)
-    if server is not None and actor_loop is loop:
+    if server is not None and gen_server.event_loop is loop:
         return server.aio_ref
 
     from otp.client.handles.shared_async_client import async_client_for

@@ -8,7 +8,6 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from otp.client import async_client
 from otp.client.async_client import AsyncClient
-from otp.client.handles import older_connections
 from otp.client.handles.shared_client import CLIENTS_MAX
 
 _opened: dict[tuple[str, AbstractEventLoop], AsyncClient] = {}
@@ -23,11 +22,7 @@ def async_client_for(socket: str, loop: AbstractEventLoop) -> AsyncClient:
     found = _opened.get((socket, loop))
     if found is not None:
         return found
-    if hasattr(async_client, "find_in_loop"):
-        found = async_client.find_in_loop(socket, loop)
-    else:
-        found = older_connections.find_in_loop(AsyncClient, socket, loop)
-    return found or _open(socket, loop)
+    return async_client.find_in_loop(socket, loop) or _open(socket, loop)
 
 
 def _open(socket: str, loop: AbstractEventLoop) -> AsyncClient:

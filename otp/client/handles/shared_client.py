@@ -6,7 +6,6 @@ from functools import lru_cache
 
 from otp.client import client
 from otp.client.client import Client
-from otp.client.handles import older_connections
 
 CLIENTS_MAX = 64
 """How many clients of each kind a process keeps for nodes to which it had no connection."""
@@ -17,11 +16,7 @@ def client_for(socket: str) -> Client:
 
     It prefers this thread's connection: on another one, a call could overtake earlier casts.
     """
-    if hasattr(client, "find_in_thread"):
-        found = client.find_in_thread(socket)
-    else:
-        found = older_connections.find_in_thread(Client, socket)
-    return found or _open(socket).client
+    return client.find_in_thread(socket) or _open(socket).client
 
 
 class _CacheEntry:

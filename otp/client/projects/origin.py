@@ -10,9 +10,9 @@ import msgspec
 
 from otp.core.imports.importer import USER_PYTHONPATH
 from otp.core.protocol.release import Code
+from otp.core.protocol.versions import OTP_VERSION as OTP_VERSION  # noqa: PLC0414
 from otp.core.system.typed_paths import absolute
 
-OTP_VERSION: str = sys.modules["otp"].__version__  # an import would reach the layers above
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 _KEY = "origin"
 """The entry of `NodeConfig.fixed` with the origin."""

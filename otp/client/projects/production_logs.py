@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
+from otp.client.nodes.run_dir import is_in_use
 from otp.client.projects.project import FILE, name_for
-from otp.client.run_dir import is_in_use
 from otp.core.errors import StartError
 from otp.core.node_files import run_marker
 from otp.core.node_files.log_names import SUFFIX, file_name

@@ -1,9 +1,8 @@
 """Projects: a folder with a `supervisors.yaml`, and all folders below it.
 
-`otp run` without FILE starts the node of a project. The marker in the node's run directory names
-the file, so commands find that node whatever its name is, and never take it for the node of another
-project. For a node that was started with FILE, `otp.client.projects.only_node` tells the projects
-apart.
+A node belongs to the folder in which it was started. It also belongs to the folders of its tree
+file and of its release link, with their subfolders, unless those are projects of their own. The
+marker in its run directory names all three.
 """
 
 from __future__ import annotations
@@ -11,12 +10,12 @@ from __future__ import annotations
 import os
 import re
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from otp.client.lost_nodes import require_none_lost
-from otp.client.run_dir import FoundNode, choose, exited, running, runs_homes
+from otp.client.nodes import previous_release
+from otp.client.nodes.run_dir import FoundNode, exited, running
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
 from otp.core.node_files.run_marker import Marker
@@ -28,18 +27,14 @@ NAME_BYTES_MAX = 32
 """The limit for a name that is made from a folder. The path of each socket contains the name."""
 
 
-def find(also: Iterable[str] = (), start: str = "") -> str:
-    """Returns the file of the project that `start` or this folder belongs to, or an empty text.
-
-    The files in `also` count even if they no longer exist.
-    """
+def find(start: str = "") -> str:
+    """Returns the file of the project that `start` or this folder belongs to, or an empty text."""
     try:
         here = Path(start or os.getcwd())
     except FileNotFoundError:  # this folder was deleted
         return ""
-    known = {*map(_resolved, also)}
     files = (str(folder / FILE) for folder in (here, *here.parents))
-    return next((file for file in files if file in known or os.path.lexists(file)), "")
+    return next((file for file in files if os.path.lexists(file)), "")
 
 
 def distrust(file: str) -> str:
@@ -102,98 +97,94 @@ def require_not_running(file: str, *, is_project: bool) -> None:
 
 def node_of(file: str) -> FoundNode | None:
     """Returns the node that runs this file, or None. Raises OtpError if several do."""
-    return _node_of(file, _marked(running()))
-
-
-def _node_of(file: str, nodes: Iterable[tuple[FoundNode, Marker]]) -> FoundNode | None:
-    own = [node for node, mark in nodes if is_same(mark.file, file)]
+    own = nodes_running(file)
     if len(own) > 1:
         names = ", ".join(node.name for node in own)
         raise OtpError(f"{len(own)} nodes are running {file}; choose one with --name: {names}")
     return own[0] if own else None
 
 
-def own_node(file: str = "") -> FoundNode | None:
-    """Returns the node that runs this file, or else the node of the project, or else None.
+def nodes_running(file: str) -> list[FoundNode]:
+    """Returns the nodes that were started from this file."""
+    return [node for node, mark in _marked(running()) if is_same(mark.file, file)] if file else []
 
-    The node of the project may have exited by itself. Raises OtpError if several nodes fit.
+
+def own_node() -> FoundNode | None:
+    """Returns the node of this folder, for reading. It may have exited by itself.
+
+    If several run here, the one with the project's file counts. Raises OtpError if none has it.
     """
-    nodes = _marked(running())
-    project = _project(file, nodes)
-    if own := _node_of(file, nodes) or _node_of(project, nodes):
-        return own
-    gone = ((node, mark) for node, mark in _marked(exited()) if not mark.replaced)
-    return next((n for n, mark in gone if mark.is_project and is_same(mark.file, project)), None)
+    here = nodes_here(running())
+    if len(here) > 1:
+        if of_project := node_of(find()):
+            return of_project
+        raise OtpError(several_here(here))
+    return here[0] if here else dead_node()
 
 
-def choose_unnamed(file: str = "", say: Callable[[str], object] = lambda text: None) -> FoundNode:
-    """Returns the node for a command that names none: `own_node`, or else the only running node.
+def several_here(nodes: list[FoundNode]) -> str:
+    """Returns the error for a folder with more than one node."""
+    text = f"{len(nodes)} nodes are running in this folder; choose one with"
+    if len({node.name for node in nodes}) < len(nodes):
+        return f"{text} --run-dir: {', '.join(node.run_dir for node in nodes)}"
+    return f"{text} --name: {', '.join(node.name for node in nodes)}"
 
-    That only node may belong to another project. Then this returns the node of this project that
-    has died, or raises OtpError if there is none. If the owner is uncertain, it returns the running
-    node, and passes a note about it to `say`. Raises OtpError if no node runs.
+
+def dead_node(file: str = "") -> FoundNode | None:
+    """Returns the last node of this file, or else of this folder, that has exited by itself."""
+    gone = [(node, mark) for node, mark in _marked(exited()) if not mark.replaced]
+    of_file = [node for node, mark in gone if is_same(mark.file, file)]
+    return next(iter(of_file or nodes_here(node for node, _ in gone)), None)
+
+
+def nodes_here(nodes: Iterable[FoundNode]) -> list[FoundNode]:
+    """Returns those of the nodes that belong to this folder. Only the nearest ones count."""
+    marked = _marked(nodes)
+    folders = [*folders_upwards()]
+    for folder in folders:
+        found = [node for node, mark in marked if folder in _folders_of(mark)]
+        if folder == folders[0]:
+            found += [node for node, mark in marked if folder == _started_in(node, mark)]
+        if found:
+            return [node for node, _ in marked if node in found]
+
+    # The search has ended at a tree file, which may be part of one of the node's releases. A shell
+    # that has entered `current` is in such a folder after the next deploy.
+    return [node for node, mark in marked if folders and is_in_releases(folders[-1], mark.release)]
+
+
+def folders_upwards() -> Iterator[str]:
+    """Yields this folder and its parents, up to the first one with a project's file."""
+    try:
+        here = Path(os.getcwd())
+    except FileNotFoundError:  # this folder was deleted
+        return
+    for folder in (here, *here.parents):
+        yield str(folder)
+        if os.path.lexists(folder / FILE):
+            return
+
+
+def _folders_of(mark: Marker) -> set[str]:
+    return {os.path.realpath(os.path.dirname(path)) for path in (mark.file, mark.release) if path}
+
+
+def _started_in(node: FoundNode, mark: Marker) -> str:
+    return os.fsdecode(mark.started_in or previous_release.started_in(node.run_dir))
+
+
+def is_in_releases(folder: str, link: str) -> bool:
+    """Whether a folder is the target of a link, or lies with it in one subfolder beside the link.
+
+    A link that leads out of its own folder may lead to a release of another project.
     """
-    if own := own_node(file):
-        return own
-
-    node = choose(None)
-    [(_, mark)] = _marked([node])
-    project = _project(file, [])
-    if not project or not mark.file:
-        return node
-    if mark.is_project:
-        return _instead_of(node, mark, project)
-
-    # A command with the FILE of another project may mean that project, or the one of this folder.
-    projects = {find(), project}
-    if "" in projects or any(is_inside(mark.file, one) for one in projects):
-        return node
-
-    # Only here, since YAML is slow to import.
-    from otp.client.projects.only_node import Verdict, verdict_for
-
-    verdict = min(verdict_for(node.run_dir, mark, one) for one in projects)
-    if verdict == Verdict.REFUSE:
-        return _instead_of(node, mark, project)
-    if verdict == Verdict.USE_AND_SAY:
-        say(outside_note(node.name, mark.file))
-    return node
-
-
-def outside_note(node: str, source: str) -> str:
-    """Returns the note for a command that uses a node which may not be this project's."""
-    return f"using node {node}, which was started from {source}, outside this project"
-
-
-def _instead_of(other: FoundNode, mark: Marker, project: str) -> FoundNode:
-    """Returns the project's node that has died, so that commands say why. Else raises OtpError."""
-    require_none_lost(runs_homes(), name=None)
-    if dead := _dead_node(project, other):
-        return dead
-
-    here = os.path.dirname(project)
-    there = os.path.dirname(mark.file)
-    raise OtpError(
-        f"no node is running for {here}; start it with `otp run`, or add --name "
-        f"{other.name} to use the node for {there}"
-    )
-
-
-def _dead_node(project: str, other: FoundNode) -> FoundNode | None:
-    """Returns the project's last node that has exited by itself, however it was started."""
-    from otp.client.projects import tree_identity
-
-    gone = [(node, mark) for node, mark in _marked(exited()) if node != other and not mark.replaced]
-    for node, mark in gone:
-        if is_same(mark.file, project):
-            return node
-
-    # A program, a module or a deployed copy of the file may have started it.
-    names = {tree.name for tree in tree_identity.read(project)} - {"", NodeOptions().name}
-    for node, mark in gone:
-        if not mark.is_project and (node.name in names or is_inside(mark.file, project)):
-            return node
-    return None
+    if not os.path.islink(link):
+        return False
+    home = Path(os.path.realpath(os.path.dirname(link)))
+    target = Path(os.path.realpath(link))
+    if target == home or not target.is_relative_to(home):
+        return Path(folder) == target
+    return Path(folder).is_relative_to(home / target.relative_to(home).parts[0])
 
 
 def is_inside(file: str, project: str) -> bool:
@@ -203,13 +194,6 @@ def is_inside(file: str, project: str) -> bool:
     folder = os.path.realpath(os.path.dirname(project))
     parents = (*Path(file).parents, *Path(_resolved(file)).parents)
     return any(os.path.realpath(parent) == folder for parent in parents)
-
-
-def _project(file: str, nodes: Iterable[tuple[FoundNode, Marker]]) -> str:
-    """The file of the project that a command is about: its FILE, or else that of this folder."""
-    if os.path.basename(file) == FILE:
-        return os.path.abspath(file)
-    return find(mark.file for _, mark in nodes if mark.is_project)
 
 
 def _marked(nodes: Iterable[FoundNode]) -> list[tuple[FoundNode, Marker]]:

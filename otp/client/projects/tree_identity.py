@@ -1,4 +1,4 @@
-"""Reads the few values of a tree file that tell one project from another.
+"""Reads the few values of a tree file that lead to its node, releases and logs.
 
 It imports none of the project's modules, follows no `include`, and ignores this shell's variables,
 which may differ from those of the node. So it also works if the tree cannot be loaded.

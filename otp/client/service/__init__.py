@@ -7,5 +7,3 @@ other_user      lets root do a step as the service's user
 state_folders   where services and shells keep a node's state
 state_warnings  warns if that state would not outlast a reboot
 """
-
-from otp.core import former_names as former_names  # delete in 0.12.0

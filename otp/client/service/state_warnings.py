@@ -1,7 +1,7 @@
 """Warns if a node would lose its production logs or its saved state.
 
 A folder in memory is empty after a reboot, and a relative path leads elsewhere after a start from
-another folder. The node only warns, and does not choose a better folder, since an earlier version
+another folder. The node only warns, and does not choose a better folder, since an earlier run
 may have left files in this one.
 """
 

@@ -208,7 +208,8 @@ def _mount_checks(paths: list[str]) -> list[str]:
 def stop_seconds(spec: Supervisor | ChildSpec) -> float:
     """Returns how long a tree may take to stop.
 
-    Children stop one after the other. With `parallel`, the longest chain of `depends_on` counts.
+    Children stop one after the other. With `parallel`, the longest chain of `depends_on` counts,
+    and that of a durable child may only begin after it.
     """
     own = {"brutal_kill": 0.0, "infinity": math.inf}.get(str(spec.shutdown))
     limit = float(spec.shutdown) if own is None else own
@@ -222,7 +223,8 @@ def stop_seconds(spec: Supervisor | ChildSpec) -> float:
     for id in graphlib.TopologicalSorter(needs).static_order():
         rest = max((chains[needed] for needed in needs[id]), default=0.0)
         chains[id] = stop_seconds(children[id]) + rest
-    return min(limit, max(chains.values(), default=0.0))
+    late = [chains[id] for id, child in children.items() if getattr(child, "durable", None)]
+    return min(limit, max(chains.values(), default=0.0) + max(late, default=0.0))
 
 
 def _escape(text: str) -> str:

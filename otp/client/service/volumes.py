@@ -35,7 +35,7 @@ def used_paths(spec: object) -> Iterator[str]:
             continue
         if name == "env_file":
             yield from (source.path for source in environment.sources(value))
-        elif name in ("command", "stop_command", "exec", "on_give_up"):
+        elif name in ("command", "stop_command", "check", "exec", "on_give_up"):
             if os.sep in value[0]:
                 yield absolute(os.path.join(getattr(spec, "cwd", None) or "", value[0]))
         elif not isinstance(value, str | os.PathLike):

@@ -7,5 +7,3 @@ report_logging  passes the node's reports to `logging`
 fixed_options   the options that a reload cannot change
 upgradable      whether `otp upgrade` can change them, or only a restart
 """
-
-from otp.core import former_names as former_names  # delete in 0.12.0

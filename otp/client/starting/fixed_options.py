@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 import msgspec
 
 from otp.client.projects.origin import Origin
+from otp.core import previous_release
 from otp.core.requests import Declared
 from otp.core.system.typed_paths import absolute
 from otp.spec.next_release import redirected
@@ -35,7 +36,6 @@ _FIXED_PATHS = {
     "cluster": ("records_file",),
     "etcd": ("cert", "key", "ca"),
 }
-_LATER_CLUSTER_FIELDS = ("discover", "kubernetes")
 _NO_CLUSTER = "null"
 _NO_ALERTS = "None"
 
@@ -53,30 +53,14 @@ def with_paths[S: msgspec.Struct](options: S, convert: Callable[[str], str]) -> 
 def fixed_options(options: NodeOptions) -> dict[str, str]:
     """Returns the options that a reload cannot change, as text, to compare them."""
     fixed = {name: repr(getattr(options, name)) for name in _FIXED}
-    fixed["cluster"] = _cluster_text(options.cluster)
+    fixed["cluster"] = previous_release.cluster_text(options.cluster)
+    fixed["logs"] = previous_release.logs_text(options.logs or LogOptions())
     fixed["alerts"] = _NO_ALERTS
     if options.alerts is not None:  # only a checksum, since it has secrets
         alerts = msgspec.json.decode(msgspec.json.encode(options.alerts))
-        # The checksum must stay that of 0.9.0, for which `false` was the same as no value.
         fixed["alerts.frequent_restarts"] = str(alerts.get("frequent_restarts") is not False)
-        if not alerts.get("frequent_restarts"):  # a running node may be older than this field
-            alerts.pop("frequent_restarts", None)
-        fixed["alerts"] = str(zlib.crc32(msgspec.json.encode(alerts)))
-    # A running node may be older than `on_stall`.
-    return {**fixed, "logs": repr(options.logs or LogOptions()).replace(", on_stall='wait'", "")}
-
-
-def _cluster_text(cluster: object) -> str:
-    """Returns the option `cluster` as JSON.
-
-    A command of 0.4.0 compares and decodes this text, and does not know the fields that were added
-    later. So those are left out while they are unset.
-    """
-    fields = msgspec.to_builtins(cluster)
-    for name in _LATER_CLUSTER_FIELDS:
-        if isinstance(fields, dict) and not fields.get(name):
-            fields.pop(name, None)
-    return msgspec.json.encode(fields).decode()
+        fixed["alerts"] = str(zlib.crc32(previous_release.alerts_text(alerts)))
+    return fixed
 
 
 def cluster_of(declared: Declared) -> ClusterOptions | None:
@@ -107,15 +91,14 @@ def changed_options(declared: Declared, options: NodeOptions) -> list[str]:
     runs = {"listen": declared.listen, "peers": declared.peers, "preload": declared.preload}
     wanted = {"listen": options.listen, "peers": options.peers, "preload": tuple(options.preload)}
     changed = [field for field, value in wanted.items() if value and value != runs[field]]
-    # Nodes store absolute paths, but older ones store them as given.
+    # A path may lead to the same place through a link.
     variants = [
-        options,
         with_paths(options, os.path.abspath),
         with_paths(options, os.path.realpath),
     ]
     fixed = [fixed_options(variant) for variant in variants]
     running = {"cluster": _NO_CLUSTER, "alerts": _NO_ALERTS, **declared.fixed}
-    known = [field for field in fixed[0] if field in running]  # an older node lacks some
+    known = [field for field in fixed[0] if field in running]  # it depends on the options
     changed += [name for name in known if all(one[name] != running[name] for one in fixed)]
     return changed + _changed_places(Origin.of(declared.fixed), options)
 

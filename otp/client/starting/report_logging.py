@@ -16,9 +16,9 @@ import logging
 import socket
 import threading
 
+from otp.client.calls.green_threads import halt_inherited_thread
 from otp.client.client import Channel
-from otp.client.control_connection import decode_report
-from otp.client.green_threads import halt_inherited_thread
+from otp.client.nodes.control_connection import decode_report
 from otp.client.tasks import printing_errors
 from otp.core.codec import decode_envelope
 from otp.core.messages import AUTO_SHUTDOWN

@@ -6,12 +6,12 @@ The command refuses by these rules, and `status`, `reload`, `diff` and `deploy` 
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Collection, Mapping
 
 import msgspec
 
 from otp.client.projects.origin import OTP_VERSION, Origin
+from otp.core.protocol.versions import may_talk
 from otp.core.requests import Declared
 from otp.spec.tree import NodeOptions
 
@@ -39,7 +39,7 @@ class Launch(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, fixed: Mapping[str, str]) -> Launch | None:
-        """Reads the entry in `fixed`. Only a node of `otp run` that is newer than 0.8.0 has one."""
+        """Reads the entry in `fixed`. Only a node of `otp run` has one."""
         return msgspec.json.decode(fixed[_KEY], type=cls) if _KEY in fixed else None
 
     def as_fixed(self) -> dict[str, str]:
@@ -58,6 +58,8 @@ def obstacle(declared: Declared, version: str = OTP_VERSION) -> str:
         return f"this node runs otp {origin.otp_version}, which cannot hand over its programs"
     if launch.format not in FORMATS:
         return f"otp {OTP_VERSION} cannot take over from otp {origin.otp_version}"
+    if not may_talk(origin.otp_version, version):
+        return f"otp {version} is more than one release away from otp {origin.otp_version}"
     if launch.unsupported:
         return f"a node with `{launch.unsupported}` cannot be upgraded while it runs"
     if origin.python and version != origin.otp_version:
@@ -86,9 +88,3 @@ def way_to_apply(declared: Declared, options: NodeOptions, changed: Collection[s
     if obstacle(declared) or needing_restart(declared, options, changed):
         return RESTART
     return USE_UPGRADE
-
-
-def version_order(version: str) -> tuple[list[int], bool]:
-    """A sort key, by which 0.9.0.dev0 comes before 0.9.0, and that before 0.10.0."""
-    numbers, *suffix = re.split(r"[^\d.]", version)
-    return [int(number) for number in numbers.split(".") if number], not suffix

@@ -13,7 +13,7 @@ from weakref import WeakSet
 import msgspec
 from msgspec import inspect as types
 
-from otp.core.class_caches import recent
+from otp.core.hints.class_caches import recent
 
 ANNOTATIONS_MAX = 1024
 

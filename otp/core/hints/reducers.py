@@ -74,7 +74,7 @@ def _has_default(parameter: Any) -> bool:
 
 
 def _reduce_parameter(parameter: Any) -> tuple[Any, ...] | None:
-    """Returns None for a TypeVar that cloudpickle can handle, so that older nodes can load it."""
+    """Returns how to pickle a type parameter, or None if cloudpickle can handle it."""
     kind = type(parameter)
     id = _get_or_create_tracker_id(parameter)
     if parameter.__module__ == "typing":  # it is declared in brackets

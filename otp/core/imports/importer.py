@@ -68,7 +68,7 @@ _MOVED = {
     "otp.worker.pool_runner": "otp.tasks.runner",
     "otp.worker.task_runner": "otp.tasks.runner",
 }
-"""Modules that trees of earlier versions name."""
+"""Modules that the saved trees of earlier versions name, and where their classes are."""
 
 
 def parse(start: str) -> tuple[str, str]:

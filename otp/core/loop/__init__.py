@@ -5,5 +5,3 @@ reactor            waits for descriptors and timers; start here
 containment        keeps an exception in one feature from ending the node
 contained_reactor  a view of the loop that does this for each callback
 """
-
-from otp.core import former_names as former_names  # delete in 0.12.0

@@ -7,5 +7,3 @@ node_tls           TLS between nodes
 client_tls         TLS to the servers of others, such as etcd
 certificate_names  the nodes that a certificate is for
 """
-
-from otp.core import former_names as former_names  # delete in 0.12.0

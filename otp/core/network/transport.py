@@ -10,8 +10,8 @@ plain read that went on into the frame would lose the descriptor. So the sender 
 the last byte of the length. The kernel ends a read after data with a descriptor, so the next read
 begins with the frame.
 
-Versions up to 0.2.0 accept files only for large messages. A mailroom says in its hello that it
-accepts others, and the other end answers with `_ANY_FILES`, as does the opener of a lane. If
+Files for other than large messages need an agreement, since they cannot cross the network. A local
+client sends `_ANY_FILES` after the hello of its mailroom, as does the opener of a local lane. If
 such a file cannot be sent after all, zeros replace its frame, and the message follows without it.
 The file of each shared value precedes its message in a frame of its own, so a reader never needs
 more than one free descriptor.

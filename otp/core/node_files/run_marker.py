@@ -61,6 +61,12 @@ class Marker(msgspec.Struct, frozen=True):
     """Whether `otp run` has found that file by itself: see `otp.client.projects.project`."""
     scope: str = ""
     """The scope in which `creator` is valid: see `linux.identity_scope`."""
+    otp_version: str = ""
+    """The version that the node runs. All releases must keep this field, to refuse each other."""
+    started_in: bytes = b""
+    """The folder in which the node was started. Its name need not be UTF-8."""
+    release: str = ""
+    """The node's release link."""
 
     @property
     def exit_text(self) -> str:
@@ -130,6 +136,33 @@ def record_exit(run_dir: str, reason: str, reports: Iterable[bytes], at: float =
     with contextlib.suppress(OSError):  # the disk is full
         write(run_dir, marker)
         remove_sockets(run_dir)
+
+
+def record_version(run_dir: str, version: str) -> None:
+    """Records the version that the node runs from now on."""
+    marker = read(run_dir)
+    if marker is not None and marker.otp_version != version:
+        with contextlib.suppress(OSError):  # a full disk is no reason to fail
+            write(run_dir, msgspec.structs.replace(marker, otp_version=version))
+
+
+def record_folders(run_dir: str, release: str) -> None:
+    """Records the folders of this process's node. After an upgrade, the marker may lack them."""
+    marker = read(run_dir)
+    if marker is None:
+        return
+    started_in = marker.started_in or this_folder()
+    if (started_in, release) != (marker.started_in, marker.release):
+        with contextlib.suppress(OSError):  # a full disk is no reason to fail
+            write(run_dir, msgspec.structs.replace(marker, started_in=started_in, release=release))
+
+
+def this_folder() -> bytes:
+    """Returns the value of `started_in` for a node of this process."""
+    try:
+        return os.getcwdb()
+    except FileNotFoundError:  # this folder was deleted
+        return b""
 
 
 def record_replaced(run_dir: str) -> None:

@@ -9,7 +9,7 @@ caller for a short time:
 3. Calls take that lane until the lease ends, or the caller sends something that may be overtaken.
 
 The caller tells the mailroom about slow calls, since drains and warnings depend on who waits for
-whom. An older mailroom answers all this with `NoProcess`, so its calls never take a lane.
+whom.
 
 The parts are `otp.worker.direct` (caller), `otp.mailroom.direct_calls` and `otp.worker.lanes`
 (actor).

@@ -29,6 +29,7 @@ from typing import Literal
 
 import msgspec
 
+from otp.core import previous_release
 from otp.core.messages import MESSAGE_BYTES_MAX, NOPROC, Reason
 from otp.core.protocol.release import Code
 from otp.core.protocol.singleton_addresses import SingletonAddresses
@@ -64,13 +65,18 @@ DEMONITOR = 9
 LINK = 10
 UNLINK = 11
 
-HELLO = 12  # introduces a node, a client or a lane
+HELLO = 12
+"""Introduces a node, a client or a lane. All releases must keep the place of `versions.to_number`.
+
+ttl   the version of a mailroom that greets a new connection
+ref   the version of another node that answers this greeting
+"""
 MOVED = 13  # the process `frm` serves the key `via` now
 EXIT_SIGNAL = 14  # sent by `exit`
 HEARTBEAT = 15
 """Between mailrooms.
 
-ref   the sender's clock, in milliseconds since the epoch, or 0. Versions up to 0.6.0 ignore it
+ref   the sender's clock, in milliseconds since the epoch, or 0.
 body  may announce the sender's singletons
 """
 LANE = 16  # requests a lane to `to`
@@ -145,8 +151,6 @@ LINK_KINDS = frozenset({DOWN, EXIT, MONITOR, DEMONITOR, LINK, UNLINK, EXIT_SIGNA
 SIGNALS = LINK_KINDS | {REPLY, ERROR, MOVED, HELLO}
 """The kinds that are never dropped: if the queue is full, its connection is closed."""
 
-ANY_FILES = 1
-"""A flag in the `ref` of a mailroom's HELLO to a local client: see `otp.core.network.transport`."""
 ANY_NODE = 1
 """A flag in the `ref` of a client's LANE: it trusts no pickles, so the lane may leave the node."""
 KILL_WITH_TARGET = b"leash"
@@ -161,8 +165,7 @@ PICKLE = 1
 SYSTEM = 2
 """Msgpack, for the requests of `otp.sys`.
 
-A CAST with this encoding cancels the call `ref` of its sender. It is no kind of its own, since
-earlier versions close the connection at an unknown kind. They ignore this message.
+A CAST with this encoding cancels the call `ref` of its sender.
 """
 TRUSTED = 3
 """Msgpack that only the own node and user may send: `messages.TRUSTED_MESSAGES` with their
@@ -178,17 +181,13 @@ SAVED = 4  # it was read from a shard's log
 HOPS_MAX = 3
 """How often a message may be passed on because its key has moved. This stops routing loops."""
 REPEATED = -1
-"""The `ref` of a CAST or INFO whose sender expects losses, so nobody reports its drop.
-
-Versions up to 0.8.0 neither set nor read it.
-"""
+"""The `ref` of a CAST or INFO whose sender expects losses, so nobody reports its drop."""
 
 
 class Envelope(msgspec.Struct, array_like=True):
     """A message and its address, encoded as an array of these fields.
 
-    `origin` and `member` decide what the message may do: see `otp.worker.rights`. Versions up to
-    0.2.0 ignore both. Later ones send other nodes a `member` with every call, if only an empty one.
+    `origin` and `member` decide what the message may do: see `otp.worker.rights`.
     """
 
     kind: int
@@ -207,8 +206,10 @@ class Envelope(msgspec.Struct, array_like=True):
 class Failure(msgspec.Struct, frozen=True):
     """The body of an ERROR frame, from which `codec.to_exception` makes the caller's exception.
 
-    `error` is an encoded `raised.Raised`. Earlier versions send and read only `raised`: the module,
-    the name and the arguments of the exception. `unread`: the server has not begun with the call.
+    `error` is an encoded `raised.Raised`. Without it, as in the answers that early versions have
+    saved, `raised` has the module, the name and the arguments of the exception.
+    `unread`: the server has not begun with the call. `why`: the reason for a "nodedown", if known.
+    `alone` is set if the server has crashed during a job: whether it ran no other call.
     """
 
     kind: Literal[
@@ -226,6 +227,8 @@ class Failure(msgspec.Struct, frozen=True):
     raised: bytes = b""
     error: bytes | msgspec.UnsetType = msgspec.UNSET
     unread: bool | msgspec.UnsetType = msgspec.UNSET
+    why: str | msgspec.UnsetType = msgspec.UNSET
+    alone: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 # ---------------------------------------------------------------- host program <-> node process
@@ -308,6 +311,10 @@ class NodeConfig(msgspec.Struct, frozen=True):
     """Whether the node mentions dropped casts on stderr, although it prints no reports."""
     upgradable: bool = False
     """Whether the node answers `otp upgrade`, and so imports `otp.upgrade` at its start."""
+    file_sizes: dict[str, int] = {}
+    """After an upgrade: see `otp.spec.scaling`."""
+    sole_file: str = ""
+    """The tree's file, if the node must not start beside another user's copy."""
 
     @property
     def address(self) -> str:
@@ -716,10 +723,14 @@ class Attach(Control, frozen=True):
 
 
 class Detach(Control, frozen=True):
-    """Node to mailroom: the process exited. Calls that wait for its reply fail with `reason`."""
+    """Node to mailroom: the process exited. Calls that wait for its reply fail with `reason`.
+
+    `is_planned`: the node has ended it, and not for a fault of its own.
+    """
 
     process: str
     reason: Reason
+    is_planned: bool = False
 
 
 class Route(Control, frozen=True):
@@ -1007,6 +1018,12 @@ def cause_of_drop(failure: Failure) -> str:
     return failure.text
 
 
+class JobCancelled(Control, frozen=True):
+    """Mailroom to node: kill this actor with `kill_on_cancel`, and do not count that as a crash."""
+
+    process: str
+
+
 class QueueOverflow(Control, frozen=True):
     """Mailroom to node: a signal to this worker was lost, since its queue was full. Kill it."""
 
@@ -1048,17 +1065,13 @@ class LaneReceived(Control, frozen=True):
 
 
 class LoggerConfig(Control, frozen=True):
-    """Node to logger, first: where to write logs.
-
-    An older node cannot read `LinesDropped`, `UnfinishedChanged` or `DiskStalled`, so a node asks
-    for each.
-    """
+    """Node to logger, first: where to write logs."""
 
     node: str
     logs: LogConfig
-    reports_drops: bool = False
-    reports_unfinished: bool = False
-    reports_stalls: bool = False
+    reports_drops: bool = previous_release.SUPPORTED
+    reports_unfinished: bool = previous_release.SUPPORTED
+    reports_stalls: bool = previous_release.SUPPORTED
 
 
 class CaptureOutput(Control, frozen=True):
@@ -1220,6 +1233,7 @@ FromMailroom = (
     | NodeConnected
     | NodeDisconnected
     | QueueOverflow
+    | JobCancelled
     | Dropped
     | CastDropped
     | Located

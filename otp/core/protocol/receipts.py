@@ -34,7 +34,7 @@ need a receipt."""
 PACED_BYTES_MAX = 2 * 1024 * 1024 * 1024
 """Paced casts that a queue takes above its limit. Only a crowd of senders can reach this."""
 REQUEST = encode({"type": "otp.Receipt"})
-"""The body of a request. Versions up to 0.9.0 answer it with an error, which serves as well."""
+"""The body of a request. An error as its answer, as from `previous_release`, serves as well."""
 RECEIPT = encode(None)
 """The body of the answer."""
 

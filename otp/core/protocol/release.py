@@ -105,7 +105,7 @@ class DataCheck(msgspec.Struct, frozen=True, tag=True):
 class CallsCheck(msgspec.Struct, frozen=True, tag=True):
     """Checks saved calls to ordinary actors.
 
-    `senders` are the durable children, each with True: up to 0.9.0, the check only warns otherwise.
+    `senders` are the durable children, each with `previous_release.SUPPORTED`.
 
     `receivers` has the addresses that take calls, each with an index into `payloads`, or with None
     if the update removes it.

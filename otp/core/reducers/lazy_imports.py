@@ -1,7 +1,4 @@
-"""Sends a lazy import of Python 3.15 as its statement, so that it stays lazy in the worker.
-
-The pickles call only builtins, so the workers of an older node load them too.
-"""
+"""Sends a lazy import of Python 3.15 as its statement, so that it stays lazy in the worker."""
 
 from __future__ import annotations
 

@@ -14,8 +14,7 @@ NETWORK_FILE_SYSTEMS: Final = frozenset({"nfs", "nfs4", "cifs", "smb3"})
 """LMDB and SQLite's WAL mode need locks and shared memory maps that these lack."""
 OVERLAY_VARIABLE: Final = "OTP_ACCEPT_OVERLAY"
 """The environment variable that tells a durable child that its data may be lost with a container.
-The fixtures set it, and so does `protect: false`. It is no field of `DurableConfig`, which older
-nodes unpickle by position."""
+The fixtures set it, and so does `protect: false`."""
 TEST_FOLDER_VARIABLE: Final = "OTP_TEST_FOLDER"
 """The environment variable in which `otp_start` names pytest's temporary folder if that is in RAM.
 It is no general switch, so a node that inherits it by mistake still protects real data."""

@@ -22,7 +22,13 @@ from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from typing import Any, NoReturn
 
-from otp.core.system.linux import rename_module, set_process_name, started_at, thread_count
+from otp.core.system.linux import (
+    rename_module,
+    set_process_name,
+    started_at,
+    stop_interval_timers,
+    thread_count,
+)
 
 VARIABLE = "OTP_FORKED_PACKAGE"
 """In the environment of a node: it forks for `python -P -m PACKAGE`. Children do not inherit it."""
@@ -130,6 +136,7 @@ def run_program(command: Sequence[str], environment: Mapping[str, str]) -> NoRet
 def execute(command: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
     """Replaces this program by `python -P -m MODULE`. A fork keeps its modules, if that is safe."""
     global _inherited
+    stop_interval_timers()
     snapshot, _inherited = _inherited, None
     if snapshot is not None and snapshot.has_all_packages() and _has_nothing_to_drop():
         rename_module(f"-m\0{snapshot.package}", f"-m\0{command[3]}")

@@ -20,7 +20,7 @@ _is_supported = False
 
 
 def freeze_support() -> None:
-    """Lets a program frozen with PyInstaller or cx_Freeze start nodes.
+    """Lets a program frozen with PyInstaller or cx_Freeze start nodes and pools.
 
     Call it first thing under `if __name__ == "__main__":`, like `multiprocessing.freeze_support`.
     It does nothing in programs that are not frozen.
@@ -34,6 +34,12 @@ def freeze_support() -> None:
         sys.argv = [module, *arguments]
         runpy.run_module(module, run_name="__main__", alter_sys=True)
         sys.exit()
+    if getattr(sys, "frozen", False):
+        import multiprocessing.spawn  # the workers of a pool are its processes
+
+        # A freezer replaces the first. Unless it does, only the second works for every method.
+        multiprocessing.freeze_support()
+        multiprocessing.spawn.freeze_support()
 
 
 def python_command(module: str, *arguments: str) -> list[str]:
@@ -42,14 +48,14 @@ def python_command(module: str, *arguments: str) -> list[str]:
     -P: a file in the current directory must not replace a module of the standard library.
     """
     if not getattr(sys, "frozen", False):
-        return [_interpreter(), "-P", "-m", module, *arguments]
+        return [interpreter(), "-P", "-m", module, *arguments]
     if not _is_supported:
         text = "a frozen program must call otp.freeze_support() first, or it would start itself"
         raise StartError(who=sys.executable, reason=text)
     return [sys.executable, MARK, module, *arguments]
 
 
-def _interpreter() -> str:
+def interpreter() -> str:
     """Returns `sys.executable`, unless that is a host and its environment has a Python."""
     if _is_host(os.path.basename(sys.executable or "")):
         name = f"python{sys.version_info.major}.{sys.version_info.minor}"

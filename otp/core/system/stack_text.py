@@ -20,9 +20,6 @@ TASKS_MAX = 2_000
 """Tasks examined in one process. Those with the same stack are shown once."""
 ORDER = "(most recent call first):"
 
-first_hidden: FrameType | None = None
-"""In a fork of a program, this frame and its callers only show where the program has forked."""
-
 
 def describe(interrupted: FrameType | None) -> str:
     """Returns all stacks. `interrupted` is the frame that the signal handler was given."""
@@ -41,7 +38,7 @@ def describe(interrupted: FrameType | None) -> str:
 
 
 def _callers(frame: FrameType | None) -> Iterator[FrameType]:
-    while frame is not None and frame is not first_hidden:
+    while frame is not None:
         yield frame
         frame = frame.f_back
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-import unicodedata
 from typing import TextIO
+
+from otp.core.text import width_of as width_of  # noqa: PLC0414 (callers measure what they wrap)
+from otp.core.text import without_colours
 
 _PROGRAM = r"(?:ballot [a-z-]+(?![\w:-])|export [A-Z_]+=|pipx inject|(?:uv |\S+ -m )?pip install)"
 _QUOTED = "'[^']*'|\"[^\"]*\""
@@ -13,7 +15,6 @@ _COMMAND = rf"(?:^|(?<=[: ] )){_PROGRAM}(?:{_QUOTED}|.)*?(?= \((?:see )?`|; (?!b
 """Matches a command without backticks. It follows a colon, or has a line of its own."""
 _WORD = re.compile(rf"( *)({_COMMAND};?|(?:`[^`]*`|(?<!\w)'[/~.][^']*'|\S)+)")
 """Matches a word with the spaces before it. A command or a quoted path counts as one word."""
-_COLOUR = re.compile(r"\033\[[0-9;]*m")
 
 
 def columns_of(stream: TextIO) -> int:
@@ -24,20 +25,11 @@ def columns_of(stream: TextIO) -> int:
         return 0
 
 
-def width_of(text: str) -> int:
-    """Returns how many columns a text takes. Its only control characters may be colours."""
-    text = _COLOUR.sub("", text)
-    if text.isascii():
-        return len(text)
-    visible = [char for char in text if not unicodedata.combining(char)]
-    return len(visible) + sum(unicodedata.east_asian_width(char) in "WF" for char in visible)
-
-
 def shorten(text: str, columns: int) -> str:
     """Cuts a text to this width, and marks the cut with dots. It may have one colour."""
     if width_of(text) <= columns:
         return text
-    plain = _COLOUR.sub("", text)
+    plain = without_colours(text)
     kept = plain[:columns]
     while kept and width_of(f"{kept}...") > columns:
         kept = kept[:-1]

@@ -7,5 +7,3 @@ changes           notices a change inside a value
 notices           finds the objects whose copies may give a wrong result
 copies            in a worker, fails a call that has changed such a copy
 """
-
-from otp.core import former_names as former_names  # delete in 0.12.0

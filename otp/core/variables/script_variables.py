@@ -24,7 +24,7 @@ from types import CellType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from otp.core import module_objects, script, script_subclasses, submodules
+from otp.core import module_objects, previous_release, script, script_subclasses, submodules
 from otp.core.messages import LARGE_BYTES_MIN
 from otp.core.pickled import (
     MappedBuffers,
@@ -574,9 +574,8 @@ class Sender:
             }
             variables = [itself, *pickler.references.values()]
 
-            # Older workers have no such function, and call `id` instead.
             module = Reduced(script.imported, (script.__name__,))
-            keep = Reduced(getattr, (module, "keep_copies", id))
+            keep = Reduced(getattr, (module, "keep_copies", previous_release.KEEP_COPIES))
             copies = self._program.id, path, shareable, mapped, variables
             pickler.dump(Reduced(operator.call, (keep, copies)))
             return file.getvalue()
@@ -769,7 +768,6 @@ class Script:
             (program.id, (started or {}).get(program, 0), _for_pickle(program, its))
             for program, its in (own | variables).items()
         ]
-        # Older workers know only one script.
         return Reduced(script.load, (*first, data, buffers, *([others] if others else [])))
 
 

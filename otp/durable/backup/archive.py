@@ -229,7 +229,6 @@ def restore(
         for child in manifest.children:
             source = _source(archive, call, child)
             if child in children:
-                live.require_current(call, child)
                 source.baseline = manifest.classes.get(child)
                 sources.append(source)
             else:

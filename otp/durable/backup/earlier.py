@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import NamedTuple
 from zipfile import BadZipFile, ZipFile
 
-from otp.core.errors import Undecodable
 from otp.core.system.files import replacing, sync_file, sync_name
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
@@ -45,8 +44,7 @@ def data_ids(call: Call, children: Sequence[str]) -> dict[str, bytes]:
     """
     ids = {}
     for child in children:
-        with suppress(Undecodable):
-            ids[child] = call(f"{child}/{FRONT}", GetDataStatus()).id.encode()
+        ids[child] = call(f"{child}/{FRONT}", GetDataStatus()).id.encode()
     return ids
 
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from otp.core.errors import NotRunning, OtpError, Undecodable
+from otp.core.errors import NotRunning, OtpError
 from otp.core.tree import FRONT
 from otp.durable.backup import live
 from otp.durable.missing.messages import GetDataStatus, no_data
@@ -47,12 +46,11 @@ def gaps_in(call: live.Call, children: Collection[str]) -> dict[str, Gap]:
 
 def _gap_in(call: live.Call, child: str) -> Gap | None:
     gap = None
-    with suppress(Undecodable):  # an older node cannot tell
-        status = live.with_attempts(lambda: call(f"{child}/{FRONT}", GetDataStatus()))
-        if status.state != "present":
-            return Gap("missing_data", f"{child}: {no_data(child, status.hold or status.state)}")
-        if not status.id:  # a new front says "present" until it hears from `records`
-            gap = _unchecked(child)
+    status = live.with_attempts(lambda: call(f"{child}/{FRONT}", GetDataStatus()))
+    if status.state != "present":
+        return Gap("missing_data", f"{child}: {no_data(child, status.hold or status.state)}")
+    if not status.id:  # a new front says "present" until it hears from `records`
+        gap = _unchecked(child)
     live.with_attempts(lambda: live.answering_shards(call, [child]))
     return gap
 

@@ -14,24 +14,22 @@ import gzip
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 from typing import Any, BinaryIO
 
-from otp.client.keys import CountShards
+from otp.client.calls.keys import CountShards
 from otp.core.errors import OtpError, Undecodable
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
 from otp.durable.fit_record import Baseline
 from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus, is_no_data, no_data
 from otp.durable.requests import (
-    OLDER_NODE,
     BeginImport,
     EndImport,
     GetImport,
     ImportRows,
     ImportState,
-    why_refused,
 )
 from otp.durable.rows import UserRow, encode
 from otp.durable.state.receipts import shards_of_row
@@ -156,20 +154,19 @@ def _state_of(source: Source, shard: int) -> ImportState:
 
 
 def _accept(source: Source) -> None:
-    """Ends the wait for missing data. An older node has none."""
+    """Ends the wait for missing data."""
     try:
         problem = source.ask(AcceptData())
     except OtpError as error:
-        problem = why_refused(error) if isinstance(error, Undecodable) else str(error)
-    if problem not in ("", OLDER_NODE):
+        problem = error.problem if isinstance(error, Undecodable) else str(error)
+    if problem:
         raise OtpError(problem)
 
 
 def _refuse_overlay(source: Source) -> None:
     """An import accepts its folder, but whoever restores data hardly means to lose it."""
-    with suppress(Undecodable):  # an older node holds no overlay
-        if source.ask(GetDataStatus()).hold == "overlay":
-            raise _Refused(no_data(source.child, "overlay"))
+    if source.ask(GetDataStatus()).hold == "overlay":
+        raise _Refused(no_data(source.child, "overlay"))
 
 
 def _begin(sources: Sequence[Source], digest: str) -> _States:

@@ -16,8 +16,10 @@ from typing import Annotated, Any
 import msgspec
 
 from otp.durable.rows import (
+    IS_OUTCOME,
     VALUE_BYTES_MAX,
     Answer,
+    JobRow,
     Later,
     Remembered,
     State,
@@ -124,7 +126,7 @@ class _ChildHeader(_Header):
 class _Line(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The base of the lines that hold a row.
 
-    Version 0.2 refuses the fields with a default, so it never imports a row in part.
+    Unknown fields are refused, so that no version imports a row in part.
     """
 
 
@@ -154,6 +156,9 @@ class _Later(_Line, tag="later"):
     name: _Short = ""
     error: _Short = ""
     failed_at: float | None = None
+    failures: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)] = 0
+    attempts: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)] = 0
+    then: _Short = ""
 
 
 class Counts(_Line, tag="end"):
@@ -166,7 +171,7 @@ class Counts(_Line, tag="end"):
     @classmethod
     def of(cls, rows: Counter[type]) -> Counts:
         """Returns the counts of rows, from those of their classes."""
-        return cls(rows[State], rows[Remembered], rows[Later])
+        return cls(rows[State], rows[Remembered], rows[Later] + rows[JobRow])
 
     def __str__(self) -> str:
         ids, calls = self.request_ids, self.calls_for_later
@@ -196,7 +201,8 @@ def _line_of(row: UserRow) -> _Line:
         case Later(key, id, at, to, body, timeout):
             due = min(at, time.time()) if row.is_undelayed else at
             more = (row.retry, row.turn, row.name, row.error, row.failed_at or None)
-            return _Later(key, id, due, to, timeout, msgspec.Raw(readable(body)), *more)
+            job = (row.failures, row.attempts, row.then)
+            return _Later(key, id, due, to, timeout, msgspec.Raw(readable(body)), *more, *job)
 
 
 def rows_in(lines: Iterable[bytes], child: str) -> Iterator[UserRow]:
@@ -261,7 +267,9 @@ def _row_of(line: _State | _RequestId | _Later) -> UserRow:
             receipts.check_receipt(remembered)
         return remembered
     body = _limited("call", packed(line.call))
-    return Later(
+    has_options = bool(line.to and (line.name or line.attempts or line.then))
+    is_outcome = not line.to and encode(IS_OUTCOME) in body
+    return (JobRow if has_options or is_outcome else Later)(
         line.key,
         line.id,
         line.at,
@@ -274,6 +282,9 @@ def _row_of(line: _State | _RequestId | _Later) -> UserRow:
         name=line.name,
         error=line.error,
         failed_at=line.failed_at or 0.0,
+        failures=line.failures,
+        attempts=line.attempts,
+        then=line.then,
     )
 
 

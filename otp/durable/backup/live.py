@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
-from otp.client.keys import CountShards, ListStates
+from otp.client.calls.keys import CountShards, ListStates
 from otp.core.errors import CallTimeout, NotRunning, OtpError, Undecodable
 from otp.core.tree import FRONT
 from otp.durable.missing.messages import is_no_data
-from otp.durable.requests import ListFailed, ReadSnapshot, ResumeShard, TakeSnapshot, why_refused
+from otp.durable.requests import ReadSnapshot, ResumeShard, TakeSnapshot
 from otp.durable.rows import UserRow
 from otp.durable.state.snapshots import pause_seconds
 
@@ -65,22 +65,11 @@ def answering_shards(call: Call, children: Sequence[str]) -> list[ShardId]:
             call(shard.front, ListStates(shard.number, "", 0))
         except Undecodable as error:
             kind = NoData if is_no_data(error) else Hopeless
-            raise kind(f"{shard.child}: {why_refused(error)}") from None
+            raise kind(f"{shard.child}: {error.problem}") from None
         except CallTimeout:
             text = f"shard {shard.number} of {shard.child} is not answering"
             raise Hopeless(f"{text}; see `otp status`") from None
     return shards
-
-
-def require_current(call: Call, child: str) -> None:
-    """Raises OtpError for a writer of 0.2, which would drop the newer fields of imported calls."""
-    front = f"{child}/{FRONT}"
-    for number in range(call(front, CountShards())):
-        try:
-            call(front, ListFailed(number))
-        except Undecodable as error:
-            if not is_no_data(error):
-                raise Hopeless(f"{child}: {why_refused(error)}") from None
 
 
 def common_moment(

@@ -4,7 +4,7 @@ Start with `checking`, the check itself. A deploy reaches it through `gate` and 
 shard through `watch` and `background`.
 
 Each shard records its class's fields in its log, so that a later check can tell a rename from two
-unrelated changes. Exports, and the data of otp 0.3 or earlier, have no such record.
+unrelated changes. Exports, and the logs of the first releases, have no such record.
 
 MODULES.
 checking     tries a class against states and saved calls

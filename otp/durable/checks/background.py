@@ -21,6 +21,7 @@ import msgspec
 
 from otp.core.system import linux
 from otp.core.system.linux import create_memory_file
+from otp.core.text import shell_word
 from otp.durable.checks.checking import ClassCheck
 from otp.durable.checks.inherited import Inherited
 from otp.durable.fit_record import Baseline, Scan
@@ -140,6 +141,6 @@ def _scan_in_fork(
         return scan
     # The error proves nothing. If a state is really unreadable, its first call causes a warning.
     text = "was not fully checked, since it loads its data through a connection of the shard"
-    advice = f"use `otp durable {child} --check {cls.__module__}:{cls.__name__}`"
+    advice = f"use `otp durable {shell_word(child)} --check {cls.__module__}:{cls.__name__}`"
     print(f"{child}: warning: {cls.__name__} {text}; {advice}", file=sys.stderr, flush=True)
     return msgspec.structs.replace(scan, error="")

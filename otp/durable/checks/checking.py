@@ -104,6 +104,9 @@ class ClassCheck:
 
     def add_call(self, sender: str, row: Later) -> None:
         """Takes any call of the child `sender`, and skips those to other receivers."""
+        if row.then and sender == self._child and row.then not in methods_of(self._cls):
+            problem = f"{self._cls.__name__} has no method {row.then!r} for its `then`"
+            self._refuse(_about_call(sender, row, problem), row.key)
         via = parse_via(row.to or f"via:{sender}:{row.key}")
         if via is None or via.group.partition("@")[0] != self._child:
             return

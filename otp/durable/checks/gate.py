@@ -14,11 +14,12 @@ from typing import Any
 import msgspec
 
 from otp.client.client import Client
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.core import pickling
 from otp.core.errors import OtpError
 from otp.core.imports import importer
 from otp.core.protocol.release import CallsCheck, DataCheck, Verdict
+from otp.core.text import shell_word
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.checks.checking import ReceiverCheck
@@ -34,22 +35,13 @@ OPTIONAL_SECONDS_MAX = 5.0
 
 
 def run(order: bytes) -> None:
-    check = decode_order(order)
+    check = msgspec.msgpack.decode(order, type=DataCheck | CallsCheck)
     with Client(socket_in(check.run_dir, "mailroom.sock")) as client:
         if isinstance(check, CallsCheck):
             verdict = _judge_calls(check, partial(client.call, timeout=OPTIONAL_SECONDS_MAX))
         else:
             verdict = _judge(check, partial(client.call, timeout=ANSWER_SECONDS_MAX))
     Path(check.verdict_file).write_bytes(msgspec.msgpack.encode(verdict))
-
-
-def decode_order(order: bytes) -> DataCheck | CallsCheck:
-    """Also accepts the untagged order of a 0.3.0 node, after an upgrade in place."""
-    fields = msgspec.msgpack.decode(order)
-    if "type" in fields:
-        return msgspec.convert(fields, DataCheck | CallsCheck)
-    # A dry run sends no `AcceptClass`, which the processes of that node do not know.
-    return DataCheck(**fields, overrides=False, is_dry_run=True)
 
 
 def _unpacked(payload: bytes) -> tuple[Any, dict[str, Any], dict[str, Any] | None]:
@@ -72,7 +64,9 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
         return Verdict(rises)
     if check.overrides and not _notify_shards(check, cls, call):
         text = "a shard has missed the override; if it refuses calls, use"
-        return Verdict(rises, warnings=[f"{text} `otp durable {check.child} --accept-class`"])
+        return Verdict(
+            rises, warnings=[f"{text} `otp durable {shell_word(check.child)} --accept-class`"]
+        )
     if not check.reads_data:
         return Verdict(rises)
     senders = [one for one in check.senders if not _waits_for_data(one, call)]

@@ -28,7 +28,7 @@ def check_running(
     def compare(data: bytes, is_call: bool) -> tuple[set[str], set[str]]:
         try:
             unknown, missing = call(f"{child}/{FRONT}", CompareFields(0, data, is_call))
-        except Undecodable:  # the running class cannot read it, or the writer's otp is older
+        except Undecodable:  # the running class cannot read it
             return set(), set()
         return unknown, missing
 

@@ -17,6 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from otp.copies.copy_server import CopyServer
+from otp.core.text import shell_word
 from otp.core.tree import DurableConfig
 from otp.durable.checks.background import BackgroundCheck
 from otp.durable.checks.fingerprint import fingerprint_of
@@ -24,13 +25,13 @@ from otp.durable.cluster.health import CopyStats, GetStats
 from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
 from otp.durable.fit_record import (
     CHECKING,
-    CHECKING_WITH_PROTECT,
     REFUSING,
     FitRecord,
     FitStats,
     Scan,
 )
 from otp.durable.folder import known_nodes
+from otp.durable.previous_release import CHECKING_WITH_PROTECT
 from otp.durable.rows import ShardNotes
 from otp.durable.shard_copy import ShardCopy
 from otp.replication.events import HandOverTo
@@ -85,7 +86,7 @@ class FitWatch:
     def stats(self) -> FitStats:
         self.review()
         record = self._copy.table.notes.fit
-        # A writer of 0.3 or earlier never saves a record, so its follower's own check must do.
+        # Until the log has a record, the copy's own check must do.
         is_checking = self._check is not None or (not record.cls and self._checked is None)
         needs_check = record.cls != self._own and not record.trusts(self._own)
         verdict = self._verdict
@@ -213,7 +214,9 @@ class FitWatch:
         if scan.found is None:
             self._recheck_at = time.monotonic() + RETRY_SECONDS
         if self._problem:
-            self._server.log(f"warning: {self._problem}. {MISMATCH_ADVICE.format(self._child)}")
+            self._server.log(
+                f"warning: {self._problem}. {MISMATCH_ADVICE.format(shell_word(self._child))}"
+            )
 
     def _cancel(self) -> None:
         if self._check is not None:
@@ -240,7 +243,7 @@ class FitWatch:
             return
         problem = self._problem if self._verdict.is_incompatible else self._elsewhere
         if problem and self._check is None:
-            advice = MISMATCH_ADVICE.format(self._child)
+            advice = MISMATCH_ADVICE.format(shell_word(self._child))
             self.refusal = f"{REFUSING} {problem}. {advice}"
             now = time.monotonic()
             self._refuse_at = min(self._refuse_at, now + HAND_OVER_SECONDS_MAX)

@@ -8,4 +8,5 @@ fields     the saved fields of a class
 state      loads a state, upgrades it, and encodes its changes
 nested     keeps the nested fields that a class does not know
 later      the handles that record deferred calls
+outcome    what the `then` of a job gets
 """

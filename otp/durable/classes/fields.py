@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from otp.core.class_caches import ClassCache
+from otp.core.hints.class_caches import ClassCache
 from otp.core.text import format_value
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump

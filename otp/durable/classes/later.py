@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from copy import deepcopy
@@ -12,13 +13,12 @@ from otp.core import codec
 from otp.core.errors import Undecodable
 from otp.core.imports.importer import is_actor, is_durable
 from otp.core.messages import Address, Request, wire_address
+from otp.core.msgpack_check import SCALARS
 from otp.core.protocol.frames import MSGPACK
+from otp.core.protocol.jobs import ATTEMPT_SECONDS
 from otp.worker.gen_server import GenServer
 from otp.worker.handles import SavedInvocation, address_of
-from otp.worker.methods import methods_of
-
-ATTEMPT_SECONDS = 60.0
-"""The timeout of one attempt, unless the method has a longer one. No caller waits for it."""
+from otp.worker.methods import Method, methods_of
 
 
 class Planned(NamedTuple):
@@ -32,6 +32,8 @@ class Planned(NamedTuple):
     is_undelayed: bool
     retry: bool = False
     name: str = ""
+    attempts: int = 0
+    then: str = ""
 
 
 RecordedCall = tuple[Address, str, dict[str, Any], float]
@@ -46,10 +48,14 @@ class _LaterHandle:
 
     def _plan(self, name: str, arguments: dict[str, Any], body: bytes, timeout: float) -> None:
         to, at = wire_address(self._to), time.time() + self._after
-        timeout = max(timeout, ATTEMPT_SECONDS)
-        planned = Planned(to, body, at, timeout, is_durable(self._cls), not self._after)
+        once = is_durable(self._cls)
+        if not once:
+            timeout = timeout or getattr(self._cls, "call_timeout", None) or math.inf
+        planned = Planned(to, body, at, max(timeout, ATTEMPT_SECONDS), once, not self._after)
         # A copy, since the method may go on to change a list that it has passed.
-        self._note((self._to, name, deepcopy(arguments), self._after), planned)
+        is_flat = all(type(value) in SCALARS for value in arguments.values())
+        copied = dict(arguments) if is_flat else deepcopy(arguments)
+        self._note((self._to, name, copied, self._after), planned)
 
 
 class LaterServer(_LaterHandle):
@@ -80,17 +86,27 @@ class _LaterActor(_LaterHandle):
             raise TypeError(
                 f"later: {method.title} is a generator, and nothing would read its items"
             )
+        return _LaterMethod(self, name, method)
 
-        def plan(*args: Any, **kwargs: Any) -> None:
-            arguments = method.bind_deferred(args, kwargs)
-            try:
-                body = SavedInvocation(method, "", arguments).dump("")[1]
-            except Undecodable as error:
-                raise TypeError(f"later: {method.title}: {error.problem}") from None
-            self._plan(name, arguments, body, method.timeout or 0.0)
 
-        vars(plan).update(cast=plan, wait=plan)  # type checkers offer them for `otp.method`
-        return plan
+class _LaterMethod:
+    """A method of that handle. Type checkers offer `cast` and `wait` for `otp.method`."""
+
+    def __init__(self, handle: _LaterHandle, name: str, method: Method) -> None:
+        self._handle = handle
+        self._name = name
+        self._method = method
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> None:
+        method = self._method
+        arguments = method.bind_deferred(args, kwargs)
+        try:
+            body = SavedInvocation(method, "", arguments).dump("")[1]
+        except Undecodable as error:
+            raise TypeError(f"later: {method.title}: {error.problem}") from None
+        self._handle._plan(self._name, arguments, body, method.timeout or 0.0)
+
+    cast = wait = __call__
 
 
 def later_handle(

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from otp.core import previous_release
 from otp.core.messages import Message, Request
 from otp.durable.fit_record import FitStats
 from otp.replication.messages import majority
@@ -62,10 +63,9 @@ class CopyStats(msgspec.Struct, frozen=True):
     erased: int = 0
     """The position of the last erasure in its log."""
     scrubbed: int | None = None
-    """The last erasure after which it has rewritten its file. None: it is too old to do so."""
+    """The last erasure after which it has rewritten its file. None: unknown."""
     scrub_problem: str = ""
-    scrubs_fully: bool = False
-    """False in version 0.3, whose rewritten file may still have erased values."""
+    scrubs_fully: bool = previous_release.SUPPORTED
     set_aside: str = ""
     """The folder of a damaged predecessor, if that still exists."""
     problem: str = ""
@@ -136,8 +136,9 @@ def shard_health(
     versions = {n: answering[n].version if n in answering else best.agreed for n in members}
     erased = max((one.erased for one in copies.values()), default=0)
     erasing = {node: _why_not_scrubbed(one, erased) for node, one in members.items()}
-    # An older writer does not count failed calls, but its followers may.
-    counting = best if best.scrubbed is not None else max([best, *copies.values()], key=_failed)
+    counting = best
+    if best.scrubbed is None:  # a busy writer may not have sent any stats yet
+        counting = max([best, *copies.values()], key=lambda copy: copy.failed)
     return ShardHealth(
         shard=number,
         writer=writer or _writer_behind_broken_link(answering, needed),
@@ -177,16 +178,10 @@ def _class_problem_of_follower(copies: Mapping[str, CopyStats]) -> str:
     return min(texts, default="")
 
 
-def _failed(copy: CopyStats) -> int:
-    return copy.failed
-
-
 def _why_not_scrubbed(copy: CopyStats | str, erased: int) -> str:
     """Nothing is known about a missing copy, which is a problem of its own."""
     if isinstance(copy, str) or (copy.scrubbed or 0) >= erased:
         return ""
     if copy.scrub_problem:
         return f"{CANNOT_SCRUB}: {copy.scrub_problem}"
-    if copy.scrubbed is None and not copy.is_silent:
-        return f"{CANNOT_SCRUB}: it runs an older version of otp, so upgrade it"
     return "has not rewritten its file yet"

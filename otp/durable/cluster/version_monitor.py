@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otp.core.errors import Undecodable
 from otp.durable.cluster.health_poller import ask_all
 from otp.durable.cluster.version_rule import decide
 from otp.durable.requests import GetVersion
@@ -43,7 +42,9 @@ class VersionWatch:
             ask_all(self._server, addresses, GetVersion(), ANSWER_SECONDS_MAX, self._decide)
 
     def _decide(self, replies: dict[str, Any]) -> None:
-        versions = {node: _version_in(reply) for node, reply in replies.items()}
+        versions = {
+            node: reply if isinstance(reply, int) else None for node, reply in replies.items()
+        }
         self._ask_at = time.monotonic() + ASK_SECONDS
         self._rounds += 1
         if not self.is_undecided or versions.keys() != {*self._copy.other_members}:
@@ -54,9 +55,3 @@ class VersionWatch:
             table.write(replace(table.notes, version=self._own))
         elif nodes:  # in turns, since one of them may still be catching up
             self._copy.take(HandOverTo(nodes[self._rounds % len(nodes)]))
-
-
-def _version_in(reply: object) -> int | None:
-    if isinstance(reply, Undecodable):  # otp 0.2 has no versions
-        return 1
-    return reply if isinstance(reply, int) else None

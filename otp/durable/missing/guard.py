@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otp.core.errors import Undecodable
+from otp.core import previous_release
 from otp.core.messages import NODE
 from otp.core.requests import SeeData
 from otp.core.system.disks import OVERLAY_VARIABLE, is_on_overlay
@@ -142,16 +142,13 @@ class DataGuard:
 
     def _see(self, id: str, replaces: int | None) -> int:
         request = SeeData(self._server.path, id, replaces)
-        try:
-            return self._server.call(NODE, request, timeout=NODE_SECONDS) if id else 0
-        except Undecodable:  # the node was started before otp was upgraded
-            return 0
+        return self._server.call(NODE, request, timeout=NODE_SECONDS) if id else 0
 
     def _remembers_data(self) -> bool:
         request = SeeData(self._server.path, "", None)
         try:
             return bool(self._server.call(NODE, request, timeout=NODE_SECONDS))
-        except Undecodable, ValueError:  # an older node: `compare` holds the folder
+        except previous_release.EMPTY_DATA_ID:  # `compare` holds the folder instead
             return False
 
     def _publish(self, status: DataStatus) -> None:

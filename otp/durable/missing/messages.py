@@ -6,6 +6,7 @@ from typing import Literal, TypeAlias
 
 from otp.core.errors import Undecodable
 from otp.core.messages import Message, Request
+from otp.core.text import shell_word
 from otp.telemetry.durable_health import DATA_REMEDY, ON_OVERLAY, OVERLAY_REMEDY, DataState
 
 Hold: TypeAlias = Literal["", "protect", "other", "overlay"]
@@ -21,8 +22,8 @@ HOLD_TEXTS = (NO_DATA, OTHER_DATA, ON_OVERLAY)
 def no_data(child: str, hold: str = "protect") -> str:
     """Returns why a child refuses a call, for a `Hold`."""
     if hold == "overlay":
-        return f"{ON_OVERLAY}; {OVERLAY_REMEDY.format(child)}"
-    return f"{OTHER_DATA if hold == 'other' else NO_DATA}; {DATA_REMEDY.format(child)}"
+        return f"{ON_OVERLAY}; {OVERLAY_REMEDY.format(shell_word(child))}"
+    return f"{OTHER_DATA if hold == 'other' else NO_DATA}; {DATA_REMEDY.format(shell_word(child))}"
 
 
 def is_no_data(error: Undecodable) -> bool:
@@ -38,7 +39,7 @@ class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
     earlier: int = 0
     """In the state `other`: the reply to `SeeData`."""
     hold: Hold = ""
-    """Empty in the state `present`, and from versions up to 0.9.0."""
+    """Empty in the state `present`. See also `otp.durable.previous_release`."""
 
 
 class GetDataStatus(Request[DataStatus], frozen=True, tag="otp.GetDataStatus"):

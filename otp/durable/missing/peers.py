@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from otp.core.errors import Undecodable
 from otp.durable.cluster.health_poller import ask_all
 from otp.durable.missing.guard import DataGuard
 from otp.durable.missing.messages import DataStatus, GetDataStatus
@@ -47,8 +46,6 @@ class DataPeers:
 
     def _follow(self, reply: object) -> None:
         own = self._guard.status
-        if isinstance(reply, Undecodable):  # an older version, which holds no folder
-            reply = DataStatus("present", own.id)
         if not (isinstance(reply, DataStatus) and own.id and reply.id == own.id):
             return
         if own.hold == "overlay":

@@ -30,7 +30,7 @@ def keep(table: Table, call: Later, error: str, now: float) -> None:
     text = error[:ERROR_CHARS_MAX].encode(errors="replace").decode()
     table.write(Answered(call.key, call.id))
     table.write(
-        replace(call, id=_next_id(call), at=NEVER, is_undelayed=False, error=text, failed_at=now)
+        replace(call, id=next_id(call), at=NEVER, is_undelayed=False, error=text, failed_at=now)
     )
     while len(index.failed) > FAILED_MAX or index.failed_bytes > FAILED_BYTES_MAX:
         table.write(Answered(index.failed[0].key, index.failed[0].id))
@@ -46,13 +46,14 @@ def count_discarded(table: Table) -> int:
 
 def retry(table: Table, call: Later, now: float) -> None:
     """Replaces a failed call with one that is due at once."""
-    id = _next_id(call)
+    id = next_id(call)
     body = call.body
     with suppress(ValueError, RecursionError):  # the request for a server may be an array
         if LATER_ID in (fields := split_map(body)):
             body = encode({**fields, LATER_ID: _retried(fields[LATER_ID]) or id})
     table.write(Answered(call.key, call.id))
-    table.write(replace(call, id=id, at=now, body=body, is_undelayed=True, error="", failed_at=0.0))
+    call = replace(call, error="", failed_at=0.0, failures=0)
+    table.write(replace(call, id=id, at=now, body=body, is_undelayed=True))
 
 
 def _retried(saved: msgspec.Raw) -> str:
@@ -61,5 +62,6 @@ def _retried(saved: msgspec.Raw) -> str:
     return "" if call is None else str(call._replace(retries=call.retries + 1))
 
 
-def _next_id(call: Later) -> str:
+def next_id(call: Later) -> str:
+    """Returns the id of the row that replaces a call."""
     return sha256(call.id.encode()).hexdigest()[:32]

@@ -16,7 +16,7 @@ from otp.durable.rows import Later
 BUCKET_KEYS_MAX = 1024
 """A longer bucket of keys is divided."""
 OVERDUE_SECONDS = 10.0
-"""A deferred call is overdue so long after its time, or when an attempt has failed."""
+"""A call to a durable key is overdue so long after its time, or when an attempt has failed."""
 ERRORS_MAX, ERROR_CHARS_MAX = 1_000, 500
 """The last error is kept for so many overdue calls, with so much of its text."""
 
@@ -64,30 +64,39 @@ class DueCalls:
 
     def __init__(self) -> None:
         self._recent: OrderedDict[str, tuple[str, float]] = OrderedDict()  # key and time
+        self._jobs: dict[str, str] = {}  # key; waiting alone does not make them overdue
         self._overdue: OrderedDict[str, str] = OrderedDict()  # key
         self._errors: dict[str, str] = {}
 
-    def add(self, key: str, id: str, at: float) -> None:
+    def add(self, key: str, id: str, at: float, *, is_job: bool = False) -> None:
         """A call is due. Calls come in the order of their times, and may come again."""
-        if id not in self._overdue:
+        if id in self._overdue:
+            return
+        if is_job:
+            self._jobs[id] = key
+        else:
             self._recent.setdefault(id, (key, at))
 
     def failed(self, id: str, error: str) -> None:
         """An attempt has no answer."""
         if id in self._recent:
             self._overdue[id] = self._recent.pop(id)[0]
+        elif id in self._jobs:
+            self._overdue[id] = self._jobs.pop(id)
         if id in self._overdue and (id in self._errors or len(self._errors) < ERRORS_MAX):
             self._errors[id] = error[:ERROR_CHARS_MAX]
 
     def remove(self, id: str) -> None:
         """A call has left the table."""
-        if self._recent.pop(id, None) is None:
+        if self._recent.pop(id, None) is None and self._jobs.pop(id, None) is None:
             self._overdue.pop(id, None)
             self._errors.pop(id, None)
 
     def key_of(self, id: str) -> str | None:
         """Returns the key that makes a call, or None if no such call is due."""
-        return self._recent[id][0] if id in self._recent else self._overdue.get(id)
+        if id in self._recent:
+            return self._recent[id][0]
+        return self._jobs.get(id) or self._overdue.get(id)
 
     def count_overdue(self, now: float) -> int:
         """Returns the number of overdue calls."""
@@ -127,6 +136,7 @@ class CallIndex:
         self.failed_bytes = 0
         self._timers: dict[str, set[str]] = {}  # the ids by key, failed ones included
         self._failed_timers: Counter[str] = Counter()
+        self._with_then: dict[str, set[str]] = {}  # the ids by key
         self._named: dict[tuple[str, str], str] = {}  # the id, by key and name
         self._lines: dict[tuple[str, str], list[tuple[int, str]]] = {}  # by key and receiver
         self._parked: set[str] = set()
@@ -134,6 +144,8 @@ class CallIndex:
     def add(self, call: Later) -> None:
         if not call.to:
             self._timers.setdefault(call.key, set()).add(call.id)
+        if call.then:
+            self._with_then.setdefault(call.key, set()).add(call.id)
         if call.name:
             self._named[call.key, call.name] = call.id
         if call.has_failed:
@@ -148,6 +160,10 @@ class CallIndex:
             self._timers[call.key].remove(call.id)
             if not self._timers[call.key]:
                 del self._timers[call.key]
+        if call.then:
+            self._with_then[call.key].remove(call.id)
+            if not self._with_then[call.key]:
+                del self._with_then[call.key]
         if self.named(call.key, call.name) == call.id:
             del self._named[call.key, call.name]
         if call.has_failed:
@@ -174,8 +190,16 @@ class CallIndex:
         return len(self._timers.get(key, ())) - self._failed_timers[key]
 
     def named(self, key: str, name: str) -> str | None:
-        """Returns the id of the timer with this name."""
+        """Returns the id of the timer or job with this name."""
         return self._named.get((key, name))
+
+    def has_then(self, key: str, id: str) -> bool:
+        """Returns whether a call is a job whose outcome its key waits for."""
+        return id in self._with_then.get(key, ())
+
+    def with_then(self, key: str) -> list[str]:
+        """Returns the ids of the jobs whose outcome a key waits for."""
+        return sorted(self._with_then.get(key, ()))
 
     # ------------------------------------------------------------ order
 

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from otp.client.keys import KeyPage, ListKeys, ListStates, StatePage
+from otp.client.calls.keys import KeyPage, ListKeys, ListStates, StatePage
 from otp.durable import requests as q
 from otp.durable.fit_record import FitRecord
 from otp.durable.rows import Answered, Later, Remembered
-from otp.durable.state import failed_calls, receipts
+from otp.durable.state import failed_calls, outcomes, receipts
 from otp.durable.state.erase import erase
 from otp.durable.state.snapshots import PAGE_BYTES, Snapshots
 from otp.durable.state.table import Table
@@ -89,7 +89,7 @@ def _on_calls(
             if (key := table.due_calls.key_of(id) or table.key_of_call(id)) is None:
                 return None
             dropped = described(table, key, id)
-            table.write(Answered(key, id))
+            outcomes.cancel(table, key, id, now)
             return dropped
         case q.SettleFailed(_, names, retry):
             found = (table.later(*name) for name in dict.fromkeys(names))

@@ -8,8 +8,7 @@ row of its own, and later merges those rows into one compressed bitmap per strea
 A stream ends with the sender's process. A wiped or restored sender therefore never reuses an id.
 A bitmap, unlike a high-water mark, is not held back by a call that is delayed or stuck.
 
-Ids are strings and receipts are `Remembered` rows, so older versions store and export both. They
-do not consult receipts, though: see `cluster.receipt_support`.
+Ids are strings, and receipts are `Remembered` rows.
 
 Ids are merged 256 at a time, or after `remember`. A million calls take less than 1 KB, plus a few
 bytes for each one that has failed or is still pending. Each new stream adds about 70 bytes.
@@ -73,7 +72,7 @@ class CallId(NamedTuple):
 
 @lru_cache(maxsize=1)  # the steps of one call parse the same id
 def parse_id(id: str) -> CallId | None:
-    """Returns None for the random ids of timers and of earlier versions."""
+    """Returns None for a random id: that of a timer, or in a row that an earlier version saved."""
     found = _match_id(id)
     return None if found is None else CallId(found[1], int(found[4], 16), int(found[5], 16))
 

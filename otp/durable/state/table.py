@@ -15,7 +15,7 @@ entries of changes: steps of its own would each cost a sync, and delay several c
 from __future__ import annotations
 
 import heapq
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import takewhile
@@ -81,6 +81,10 @@ class Table:
         self, first: int, remember: float, started: float = 0.0, *, trims_early: bool = False
     ) -> None:
         self.trims_early = trims_early
+        self.sent_jobs: set[str] = set()
+        """The ids of the jobs that this process has sent, and that have no answer yet."""
+        self.withdrawn: deque[tuple[int, str, str]] = deque()
+        """The position at which one of those has left the table, its key and its id."""
         self._is_loading = False
         self._remember, self._started = remember, started
         self.begin_after(first)
@@ -154,10 +158,18 @@ class Table:
         row: Later | None = self._get((Later, key, id))
         return row
 
+    def has_call(self, key: str, id: str) -> bool:
+        """Returns whether `later` would find a call, without decoding it."""
+        return (Later, key, id) in self._rows
+
     def key_of_call(self, id: str) -> str | None:
         """Returns the key that makes a call. It searches all rows."""
         names = dict.keys(self._rows)
         return next((key for kind, key, one in names if one == id and kind is Later), None)
+
+    def all_calls(self) -> Iterator[Later]:
+        """Yields all deferred calls. It searches all rows."""
+        return (self._get(name) for name in dict.keys(self._rows) if name[0] is Later)
 
     def position_of(self, later: Later) -> int:
         """Returns the position of the last entry that has a call."""
@@ -201,7 +213,7 @@ class Table:
         for data in rows:
             self.log_bytes += len(data)
             self._apply(row := decode_row(data), data)
-            if type(row) is Later:  # between two marks, the log has each open one
+            if isinstance(row, Later):  # between two marks, the log has each open one
                 _schedule(self._swept_due, row)
             elif type(row) is Mark:
                 self._due, self._swept_due = self._swept_due, []
@@ -259,13 +271,15 @@ class Table:
             case Later(key, id):
                 name = (Later, key, id)
                 if name in self._rows and self._rows[name][1] != data:
-                    self._remove_later(name)  # an edited file has used the id twice
+                    self._remove_later(name)  # a job has changed, or an edited file repeats an id
                 if not self._remove(name):
                     self._add_later(row)
                 self._put(name, data)
             case Answered(key, id):
                 name = (Later, key, id)
                 self._remove_later(name)
+                if id in self.sent_jobs:
+                    self.withdrawn.append((self.position + 1, key, id))
             case ShardNotes():
                 name, self.notes = (ShardNotes, "", ""), row
                 self._remove(name)
@@ -407,7 +421,7 @@ class Table:
         """
         _, key, id = heapq.heappop(self._due)
         if (row := self.later(key, id)) is not None:
-            self.due_calls.add(key, id, min(row.at, now))
+            self.due_calls.add(key, id, min(row.at, now), is_job=row.is_job)
         return key, id
 
     def _add_later(self, row: Later) -> None:

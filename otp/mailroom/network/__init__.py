@@ -8,6 +8,5 @@ peers        the outgoing connection to each node, and its reconnects
 silence      detects a node that cannot be reached
 lanes        sets up direct connections between processes on different nodes
 
-`otp.mailroom.renewal` loads renewed certificates. It cannot move here: after an upgrade on disk,
-the mailroom of an older node still imports it by that path.
+`otp.mailroom.renewal` loads renewed certificates.
 """

@@ -30,6 +30,7 @@ from otp.core.protocol.frames import (
     LaneReceived,
     MailroomConfig,
 )
+from otp.core.protocol.versions import is_peer_refusal
 from otp.mailroom.network.peers import OutgoingConnection
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
@@ -150,6 +151,7 @@ class OutgoingLane:
                 authkey=config.authkey,
                 tls=tls,
                 done=self._connected,
+                own_name=config.node,
             )
         except OSError, ValueError, OverflowError:
             self._node_down()
@@ -161,6 +163,9 @@ class OutgoingLane:
 
     def _connected(self, problem: str) -> None:
         assert self._outgoing is not None
+        if is_peer_refusal(problem):
+            self._finish(Failure("nodedown", node_of(self._to), why=problem))
+            return
         if problem:
             self._node_down()
             return

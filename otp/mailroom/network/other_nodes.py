@@ -22,6 +22,7 @@ from otp.core.messages import node_of
 from otp.core.protocol.frames import (
     HEARTBEAT,
     Envelope,
+    Failure,
     MailroomAlive,
     MailroomConfig,
     NodeConnected,
@@ -111,6 +112,13 @@ class OtherNodes:
         """Returns where the node of a process listens, or "" if that is unknown."""
         peer = self._peers.get(node_of(process))
         return (peer.detour or peer.address) if peer is not None else ""
+
+    def not_connected(self, node: str) -> Failure:
+        """Returns the error for a message that was not sent to a node."""
+        peer = self._peers.get(node)
+        if peer is not None and peer.refusal:
+            return Failure("nodedown", node, why=peer.refusal)
+        return Failure("nodedown", node)
 
     # ------------------------------------------------------------ configured nodes
 

@@ -19,6 +19,7 @@ from otp.core.codec import decode_envelope, encode_frame
 from otp.core.loop.reactor import Reactor, Timer
 from otp.core.network.tcp import Connected, Connecting
 from otp.core.network.transport import FrameSocket, ProtocolError
+from otp.core.protocol import versions
 from otp.core.protocol.frames import CALL, HELLO, Envelope, MailroomConfig
 from otp.core.protocol.receipts import PACED_BYTES_MAX, is_paced
 from otp.core.text import is_id, split_host_port
@@ -112,19 +113,21 @@ def _look_up(host: str, result: socket.socket) -> None:
 def hello(frm: str, to: str, listen: str = "") -> bytes:
     """Returns the first message after a handshake.
 
-    It contains the name or pid of each side, and the address where the sender listens.
+    It contains the name or pid of each side, and the sender's version and listening address.
     """
-    return encode_frame(Envelope(HELLO, to, frm, body=listen.encode()))
+    version = versions.to_number(versions.OTP_VERSION)
+    return encode_frame(Envelope(HELLO, to, frm, version, body=listen.encode()))
 
 
-def _parse_hello(frame: bytes) -> tuple[str, str]:
-    """Returns the name of the other node, and our pid there. Both are empty for other frames."""
+def _parse_hello(frame: bytes) -> tuple[str, str, str]:
+    """Returns the other node's name, our pid there, and its version. Other frames have none."""
     try:
         envelope = decode_envelope(frame)
     except ValueError, RecursionError:
-        return "", ""
-    is_hello = envelope.kind == HELLO and is_id(envelope.frm)
-    return (envelope.frm, envelope.to) if is_hello else ("", "")
+        return "", "", ""
+    if envelope.kind != HELLO or not is_id(envelope.frm):
+        return "", "", ""
+    return envelope.frm, envelope.to, versions.from_number(envelope.ttl)
 
 
 KEEPALIVE_IDLE_SECONDS = 5
@@ -165,7 +168,7 @@ class OutgoingConnection:
     """A new connection to the mailroom of another node: DNS lookup, connect, handshake, hello.
 
     At the end `done(problem)` is called once. If `problem` is empty, `channel` is ready for
-    messages, and `pid` is the name of this connection on the other node.
+    messages, and `pid` is the name of this connection on the other node. `own_name` is this node.
 
     Of several addresses of a host, it takes the first that accepts a connection. If the node is not
     there, it goes on with the others.
@@ -189,7 +192,9 @@ class OutgoingConnection:
         authkey: bytes,
         tls: Tls | None,
         done: Callable[[str], None],
+        own_name: str = "",
     ) -> None:
+        self._own_name = own_name
         self._reactor, self._node, self._address, self._done = reactor, node, address, done
         self._authkey, self._tls = authkey, tls
         self._timeout: Timer | None = None
@@ -294,9 +299,17 @@ class OutgoingConnection:
             return
         if not frames:
             return
-        node, self.pid = _parse_hello(frames[0])
-        expected = node == self._node
-        self._finish("" if expected else f"at {self._address} is {node or 'no otp node'}")
+        node, self.pid, version = _parse_hello(frames[0])
+        if node != self._node:
+            self._finish(f"at {self._address} is {node or 'no otp node'}")
+            return
+
+        refusal = versions.peer_refusal(node, version, versions.OTP_VERSION)
+        if refusal:  # the other node needs our hello, to report the refusal too
+            with contextlib.suppress(EOFError):
+                self.channel.send(hello(self._own_name, node))
+                self.channel.flush()
+        self._finish(refusal)
 
     def _finish(self, problem: str) -> None:
         if self._finished:
@@ -358,6 +371,9 @@ class Peer:
     After a connection is lost or fails, `disconnected(self, problem, unsent)` is called. `unsent`
     are the messages that waited for the connection.
     """
+
+    refusal = ""
+    """Names both versions, if they were the reason why the last connection failed."""
 
     def __init__(
         self,
@@ -435,6 +451,7 @@ class Peer:
                 authkey=self._config.authkey,
                 tls=self._tls,
                 done=self._outgoing_done,
+                own_name=self._config.node,
             )
         except OSError, ValueError, OverflowError:
             return False
@@ -482,6 +499,7 @@ class Peer:
         self.fallbacks, self._first_problem = [], ""
         channel, self._outgoing = self._outgoing.channel, None
         self._connected_at = self._reactor.now()
+        self.refusal = ""
         self._reconnect = True
         self.silent = False
         channel.send(hello(self._config.node, self.name, self._config.listen))
@@ -508,6 +526,7 @@ class Peer:
         if outgoing is None and endpoint is None:
             return False
         self._outgoing = self.endpoint = None
+        self.refusal = problem if versions.is_peer_refusal(problem) else ""
         self.fallbacks, self.detour, self._first_problem = [], "", ""
         if outgoing is not None:
             outgoing.cancel()

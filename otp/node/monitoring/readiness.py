@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from otp.core.cluster import ClusterView
 from otp.core.requests import Metric, ProcessInfo
-from otp.core.states import is_down, state_name, state_of
-from otp.core.text import one_line
+from otp.core.status.states import is_down, state_name, state_of
+from otp.core.text import one_line, shell_word
 from otp.core.tree import WireChild, WireSupervisor
+from otp.core.views.cluster import ClusterView
 from otp.spec.replicas import is_replica_group
 from otp.telemetry.durable_health import DATA_REMEDY, READY_METRIC
 
@@ -84,15 +84,18 @@ def _durable_problems(path: str, metrics: Sequence[Metric]) -> Iterator[str]:
     if any(values(READY_METRIC)):
         return
     if any(values("durable_missing_data")):
-        yield f"{path}: its data is missing; {DATA_REMEDY.format(address)}"
+        yield f"{path}: its data is missing; {DATA_REMEDY.format(shell_word(address))}"
     elif not all(values("durable_shard_writer")):
-        yield f"{path}: a shard has no writer yet; see `otp durable {address}`"
+        yield f"{path}: a shard has no writer yet; see `otp durable {shell_word(address)}`"
     elif any(values("durable_shard_class_misfit")):
-        yield f"{path}: its class may not fit its data; see `otp durable {address}`"
+        yield f"{path}: its class may not fit its data; see `otp durable {shell_word(address)}`"
     elif any(values("durable_records_problem")):
-        yield f"{path}: its record store cannot be used; see `otp durable {address}`"
+        yield f"{path}: its record store cannot be used; see `otp durable {shell_word(address)}`"
     else:
-        yield f"{path}: its copies on this node have not caught up; see `otp durable {address}`"
+        yield (
+            f"{path}: its copies on this node have not caught up; see "
+            f"`otp durable {shell_word(address)}`"
+        )
 
 
 def _down(row: ProcessInfo) -> str:

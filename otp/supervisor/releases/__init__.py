@@ -6,6 +6,6 @@ MODULES.
 manager            saves releases, chooses one for each start, and removes unused ones
 fork_servers       runs the process that imports a release and forks its workers
 generated_sources  saves the sources again if a `ready: exit` step has changed them
-memory             remembers earlier release folders, and whose migrations have run
+memory             remembers earlier release folders, and whose migrations may run
 file               keeps that memory on disk
 """

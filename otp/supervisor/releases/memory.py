@@ -1,4 +1,4 @@
-"""Remembers a node's earlier release folders, and whose migrations have run.
+"""Remembers a node's earlier release folders, and whose migrations may run.
 
 Without a release link there is no file, so a restart forgets both.
 """
@@ -8,8 +8,9 @@ from __future__ import annotations
 import os
 import shlex
 import threading
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import suppress
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -19,7 +20,9 @@ from otp.supervisor.releases.file import ReleaseFile
 from otp.supervisor.state_file import remedy_for
 
 NO_HISTORY = "there is no earlier release to go back to"
-MIGRATION_REMEDY = "make it accept newer data, or reverse the newer migration"
+
+Migrations = Literal["as usual", "none", "all"]
+"""Which migrations an update wants. A rollback and `--no-migrate` want none, `--migrate` all."""
 
 
 class ReleaseMemory:
@@ -31,7 +34,8 @@ class ReleaseMemory:
         self._history = History(Folder(key, self._owner_of(key)))
         self._next: History | None = None  # the history once the link has moved
         self._passed: dict[str, str] = {}  # the release that each migration last passed for
-        self._failed: dict[str, str] = {}  # the release of each migration whose last run failed
+        self.wanted: Migrations = "as usual"
+        """Set by the deploy or rollback that is running."""
         self._why_empty = "without release folders, a node forgets its deploys when it restarts"
         if file is not None:
             self._load(file)
@@ -80,30 +84,35 @@ class ReleaseMemory:
         commands = ", or further with ".join(f"`{deploy_command(one)}`" for one in folders)
         return f"if the previous release is broken too, go past it with {commands}"
 
-    def hints(self, migration: str = "") -> list[str]:
-        """Names the ways out for a node that has failed, perhaps in this `migration`."""
-        if self.file is None:
-            return []
-        if lines := data_is_ahead(self._history, migration):
-            return lines
-        lines = [migration_hint(self._history)]
-        with suppress(Unusable):
-            lines.append(offline_hint(self.previous(), self.file.link))
-        return [line for line in lines if line]
+    def hint(self) -> str:
+        """Names the way back for a node that has failed, if there is one."""
+        if self.file is not None:
+            with suppress(Unusable):
+                return offline_hint(self.previous(), self.file.link)
+        return ""
 
-    def prepare(self, new: Release, *, back: bool, migrates: bool) -> None:
+    def prepare(self, new: Release, *, back: bool) -> None:
         """Announces a commit. Save this before the link moves, so that a kill loses nothing."""
         now = self._history
         if back:
             after = now.rolled_back(self._key(new), self._owner_of)
         else:
             after = now.deployed(self._key(new), self._owner_of)
-        # In place, most deploys run no migration, and the node has seen all that did.
-        may_have_migrated = self.file is not None or now.current.path in self._passed.values()
+
+        is_other = not self.is_current(new)
         migrated = now.migrated
-        if not migrates and may_have_migrated and after.current != now.current:
-            migrated = migrated or now.current.path
-        self._next = replace(after, migrated=migrated)
+        skipped = now.skipped
+        if self.wanted == "none":
+            # In place, most deploys run no migration, and the node has seen all that did.
+            may_have_migrated = self.file is not None or now.current.path in self._passed.values()
+            if is_other and may_have_migrated:
+                migrated = migrated or now.current.path
+            skipped = skipped or not back or bool(is_other and migrated)
+        elif is_other:
+            # The user has chosen this release for the data, even if its migration was stopped.
+            migrated = ""
+            skipped = False
+        self._next = replace(after, migrated=migrated, skipped=skipped)
         if after.earlier:
             self._saved = ()  # the file may have been deleted, or written by another node
 
@@ -114,6 +123,8 @@ class ReleaseMemory:
             self._why_empty = f"the oldest folder in {self.file.path} is running"
         self._history = self._next
         self._next = None
+        if self.wanted == "none" and self.is_skipping:
+            self._passed.clear()  # an earlier success must not end the skip
 
     def abandon(self) -> None:
         """The link stays where it is."""
@@ -121,49 +132,58 @@ class ReleaseMemory:
 
     # ------------------------------------------------------------ migrations
 
+    def is_current(self, release: Release) -> bool:
+        """Whether this release has the same migrations as the current one."""
+        return self._key(release) == self._history.current.path
+
+    @property
+    def is_skipping(self) -> bool:
+        """Whether the migrations of the current release only run on request."""
+        return self._history.skips_migrations
+
+    def skips(self, release: Release | None) -> bool:
+        """Whether a migration that starts now without a request must not run.
+
+        `release` is None for a step outside the release, which may as well create a folder.
+        """
+        if release is None:  # in place, that is true of every program, also of the real migration
+            return self.wanted == "none" and self.file is None
+        if self.wanted == "none":
+            return True
+        if self.is_current(release):
+            return self.is_skipping and self.wanted != "all"
+
+        # A deploy has announced this release, or else a child that is about to be removed has
+        # kept its old code beyond the commit.
+        key = self._key(release)
+        is_earlier = any(folder.path == key for folder in self._history.earlier)
+        return is_earlier and key != self._history.migrated
+
     def migration_begins(self, address: str, release: Release) -> None:
         """A deploy runs a migration. Even one that fails may change the data."""
+        key = self._key(release)
         self._passed.pop(address, None)
-        if self._key(release) != self._history.current.path:
-            self._history = replace(self._history, migrated=self._key(release))
+        if not self.is_current(release):
+            self._history = replace(self._history, migrated=key)
+            # The two releases need not have their migrations at the same addresses.
+            self._passed = {at: other for at, other in self._passed.items() if other == key}
 
     def migration_passed(self, address: str, release: Release) -> None:
         self._passed[address] = self._key(release)
-        self._failed.pop(address, None)
 
-    def migration_failed(self, address: str, release: Release) -> None:
-        self._failed[address] = self._key(release)
-
-    def failed(self, migrations: Iterable[str]) -> list[str]:
-        """Returns those of these addresses whose last run has failed for the current release."""
-        return [at for at in migrations if self._failed.get(at) == self._history.current.path]
-
-    def migration_skipped(self, address: str) -> None:
-        """Records that a migration has failed, and that its siblings have started all the same."""
-        self._passed.pop(address, None)
-        history = self._history
-        self._history = replace(history, migrated=history.migrated or history.current.path)
-
-    def untested(self, migrations: Iterable[str]) -> list[str]:
-        """Returns those of these addresses that may meet another release's data at a start."""
-        if not self._history.migrated:
-            return []
-        return [at for at in migrations if self._passed.get(at) != self._history.current.path]
-
-    def settle(self, migrations: Iterable[str]) -> None:
-        """Forgets the other release's migrations once all of the current one have passed."""
-        if not self.untested(migrations):
-            self._history = replace(self._history, migrated="")
+    def settle(self, migrations: Sequence[str]) -> None:
+        """Ends the skip once the migrations at all these addresses have passed."""
+        current = self._history.current.path
+        # A tree without migrations proves nothing: `otp run --only` may have left them out.
+        if migrations and all(self._passed.get(at) == current for at in migrations):
+            self._history = replace(self._history, migrated="", skipped=False)
 
     @property
     def migrated(self) -> str:
-        """The short name of the release whose migrations may have changed the data."""
+        """The short name of another release whose migrations may have changed the data, or ""."""
+        if self._history.migrated == self._history.current.path:
+            return ""
         return os.path.basename(self._history.migrated)
-
-    @property
-    def is_migrated_by_other(self) -> bool:
-        """False if `migrated` is the current release, whose own migration is unfinished."""
-        return self._history.migrated not in ("", self._history.current.path)
 
     # ------------------------------------------------------------ the file
 
@@ -196,33 +216,6 @@ def offline_hint(folder: str, link: str = "") -> str:
     """Names the way back for a node that does not run."""
     command = shlex.join(["otp", "rollback", "--offline", *filter(None, [link])])
     return f"the previous release is {folder}; `{command}` goes back to it"
-
-
-def migration_hint(history: History) -> str:
-    """Explains a failed start that an even older release would not cure. Empty without a cause."""
-    if history.migrated in ("", history.current.path):
-        return ""
-    return (
-        f"release {os.path.basename(history.migrated)} may have changed the data; if a migration "
-        f"has failed because of that, {MIGRATION_REMEDY}"
-    )
-
-
-def data_is_ahead(history: History, migration: str) -> list[str]:
-    """Returns all advice for a start that has failed in `migration`, if no rollback can cure it.
-
-    A rollback does help if it leads towards the release that has changed the data.
-    """
-    reachable = [folder.path for folder in (*history.earlier, history.current)]
-    if not migration or not history.migrated or history.migrated in reachable:
-        return []
-    return [
-        f"release {os.path.basename(history.migrated)} may have changed the data; if {migration} "
-        "rejects the newer data, going further back does not help",
-        f"reverse the newer migration with the files in {history.migrated}, and start again; or "
-        f"keep the data, and name the children that do not depend on {migration} in "
-        "`otp run --only`",
-    ]
 
 
 def deploy_command(folder: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 HEADERS = "otp.headers"
-"""The key of the headers inside `DEFAULTS`, which older nodes forward, save and ignore."""
+"""The key of the headers inside `DEFAULTS`, so they are forwarded and saved with the call."""
 HEADERS_BYTES_MAX = 32 << 10
 """All names and values together. OpenTelemetry's largest baggage and trace state fit."""
 

@@ -13,7 +13,7 @@ import pytest
 from ballot.actors.election_copy import ElectionCopy, ElectionHost
 from ballot.authorization import Officers
 from ballot.election.messages import EpochStarted, SendMails
-from ballot.requests import GetProjection, NodeInfo, OfficeStatus
+from ballot.requests import GetProjection
 from otp.copies.log_copy import CopyStopped
 from otp.replication.events import RecordRead, Save, Serving, TakeOverNow
 from otp.replication.messages import Record, batch, entry_after
@@ -79,14 +79,6 @@ def test_a_copy_keeps_the_log_of_a_newer_version_but_does_not_write_it() -> None
     with pytest.raises(CopyStopped, match="same version"):
         copy._perform(Serving(3), 20.0)
     assert store.state().last == log[-1].id
-
-
-def test_answers_of_an_older_version_have_no_events_and_no_mails() -> None:
-    info = msgspec.convert({"rolls": ("codes",), "now": 1}, NodeInfo)
-    assert info == NodeInfo(("codes",), 1, events=())
-    fields = {name: () for name in ("officers", "requests", "ballots")}
-    status = {"type": "office", "status": "open", "changed": 1, "complete": True, "closes": 0}
-    assert msgspec.convert({**status, **fields}, OfficeStatus).mailings == ()
 
 
 def test_a_writer_that_starts_again_still_knows_its_mails() -> None:

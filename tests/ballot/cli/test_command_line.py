@@ -78,12 +78,13 @@ def test_wrong_usage_is_told_in_one_line(
 @pytest.mark.parametrize(
     ("arguments", "may_choose"),
     [
-        (["cluster"], True),
+        (["cluster"], False),
+        (["cluster", "--temporary"], True),
         (["demo"], True),
         (["cluster", "--base-port", "7400"], False),
         (["demo", "--base-port", "7400"], False),
         (["cluster", "--dir", "kept"], False),
-        (["cluster", "--public-url", "https://{community}.example.org"], False),
+        (["cluster", "--temporary", "--public-url", "https://{community}.example.org"], False),
     ],
     ids=str,
 )
@@ -210,6 +211,21 @@ def test_a_taken_port_is_named_and_nothing_is_left(tmp_path: Path) -> None:
     assert f"127.0.0.1:{port}" in said
     assert "choose other ports with --base-port" in said
     assert not (tmp_path / "runs").exists()
+
+
+def test_a_cluster_keeps_its_elections_and_lists_no_votes_unless_asked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started = []
+
+    def start(**options: Any) -> None:
+        started.append((options["kept_dir"], options["list_votes"]))
+        raise ClusterError("this test starts nothing")
+
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr(clusters, "Cluster", start)
+    assert main(["cluster"]) == main(["cluster", "--temporary", "--list-votes"]) == 1
+    assert started == [(tmp_path / "ballot" / "cluster", False), (None, True)]
 
 
 @pytest.mark.parametrize("option", ["--run-dir", "--data-dir"])

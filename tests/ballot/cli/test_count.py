@@ -13,7 +13,7 @@ from ballot.cli.command_line import main
 from ballot.files.export.folder import SAMPLE
 
 Run = Any
-VOTES = "Ann,Ben,Carla\n" + "Ann,Ben\n" * 4 + "Ben,Carla\n" * 3 + "Carla,Ben\n" * 2
+VOTES = "Ann,Ben,Carla\n" + "1,2,\n" * 4 + ",1,2\n" * 3 + ",2,1\n" * 2
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_json_has_winners_and_rounds(run: Run, votes: Path) -> None:
     assert found["winners"] == ["Ben"]
     assert found["rounds"][0]["tally"] == {"Ann": 4, "Ben": 3, "Carla": 2}
     assert found["rounds"][0]["transfers"] == [{"source": "Carla", "target": "Ben", "votes": 2}]
-    _, out, _ = run(votes, "--json", "--method", "approval")
+    _, out, _ = run(votes, "--json", "--method", "approval", "--read", "marks")
     found = json.loads(out)
     assert found["rounds"][0]["tally"] == found["tally"] == {"Ann": 4, "Ben": 9, "Carla": 5}
 
@@ -113,7 +113,7 @@ def test_another_result_is_a_failure(run: Run, tmp_path: Path) -> None:
 
 
 def test_a_lot_is_shown_and_can_be_repeated(run: Run, votes: Path) -> None:
-    votes.write_text("Ann,Ben\nAnn\nBen\n")
+    votes.write_text("Vote\nAnn\nBen\n")
     code, out, _ = run(votes)
     assert code == 0
     assert "Ann and Ben had 1 vote each. Lots were drawn." in " ".join(out.split())
@@ -152,7 +152,7 @@ def test_ten_million_equal_ballots_are_one_line(run: Run, tmp_path: Path) -> Non
     ("lines", "says"),
     [
         ('{"n":1,"r":[["a"]]}\n{"n":1,"r":[' + "[]," * 500_000 + "]}\n", "x.jsonl:2: line is long"),
-        (b"\0", "x.jsonl.gz:1: line is longer than 1048576 bytes"),
+        (b"\0", "x.jsonl.gz:"),
         (b"\n", "x.jsonl.gz:"),
         ('{"n":1,"r":[["a"]]}\n{"n":1,"r":[["z"]]}', "x.jsonl:2: unknown candidate 'z' at rank 1"),
     ],

@@ -39,7 +39,7 @@ def on_terminal(folder: Path, keys: bytes, *options: str) -> tuple[int, str]:
                 shown += os.read(ours, 4096)
             except OSError:  # the command has ended
                 break
-            if keys and b"2  yes" in shown:
+            if keys and b"\n  2  " in shown:
                 os.write(ours, keys)
                 keys = b""
         code = run.wait(DEADLINE_S)
@@ -65,7 +65,9 @@ def in_shell(folder: Path, command: str) -> subprocess.CompletedProcess[str]:
 def test_one_key_answers(folder: Path) -> None:
     code, shown = on_terminal(folder, b"72")  # 7 is no answer
     question = (
-        "Does 'Shares per flat' say how many ballots each line stands for?\n  1  no\n  2  yes\n"
+        "The winner depends on what 'Shares per flat' contains.\n"
+        "  1  'Shares per flat' is ignored ('Green' wins)\n"
+        "  2  'Shares per flat' says how many ballots each line stands for ('Blue' wins)\n"
     )
     assert shown.startswith(question)
     assert "Blue won with 20 of 28 votes" in shown
@@ -104,22 +106,18 @@ def test_an_answer_can_be_another_method(folder: Path) -> None:
 
 
 @pytest.mark.long
-def test_json_keeps_a_default_that_people_are_asked_about(folder: Path) -> None:
-    lines = "p@a.org,Ida\n" * 3 + "q@a.org,Jon\nr@a.org,Jon\n"
-    (folder / "a.csv").write_text(f"Email,Captain\n{lines}")
-    asked = in_shell(folder, "ballot count a.csv")
-    assert asked.returncode == 2 and "ballot count a.csv --read last" in asked.stderr
-    assert json.loads(in_shell(folder, "ballot count a.csv --json").stdout)["winners"] == ["Ida"]
-
-
-@pytest.mark.long
-def test_an_omitted_column_is_a_question_only_on_a_terminal(folder: Path) -> None:
-    (folder / "my votes.csv").write_text("Ann,Ben,Cy\n1,,\n" + "torn,,\n1,,\n,1,\n" * 2 + ",,1\n")
-    code, shown = on_terminal(folder, b"2", "--method", "plurality")
-    assert code == 0 and "Ann won" in shown
-
-    code, shown = on_terminal(folder, b"", "--method", "plurality", "--json")
-    assert code == 0 and "'Ann' would win" in json.loads(shown)["notes"][0]
-
-    done = in_shell(folder, "ballot count 'my votes.csv' --method plurality")
-    assert done.returncode == 0 and "Ben won" in done.stdout and "'Ann' would win" in done.stdout
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Email,Captain\n" + "p@a.org,Ida\n" * 3 + "q@a.org,Jon\nr@a.org,Jon\n",
+        "Ann,Ben,Cy\n1,,\n" + "torn,,\n1,,\n,1,\n" * 2 + ",,1\n",
+    ],
+    ids=["repeated responses", "a column with mistakes"],
+)
+def test_a_terminal_a_pipe_and_json_all_stop(folder: Path, text: str) -> None:
+    (folder / "my votes.csv").write_text(text)
+    code, shown = on_terminal(folder, b"\x04", "--method", "plurality")
+    assert code == 2 and "won" not in shown
+    for option in ("", "--json"):
+        done = in_shell(folder, f"ballot count 'my votes.csv' --method plurality {option}")
+        assert (done.returncode, done.stdout) == (2, "")

@@ -41,7 +41,7 @@ def run(tmp_path, monkeypatch):
         path.write_text(links_text(links, KEY, SITES))
         file.write_text(f"Name,Email,{fuller}\n{rows}")
         usual = dict.fromkeys(("config", "run_dir", "new_code"))
-        arguments = Namespace(key=KEY, file=file, links=path, by=by, **usual, **more)
+        arguments = Namespace(key=KEY, file=file, links=path, by=by, json=False, **usual, **more)
         asyncio.run(command(session, arguments))
         return [cells["Name"] for _, cells in read_people(path).people if cells["code"]]
 

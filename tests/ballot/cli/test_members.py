@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import re
+import sys
 import textwrap
 from pathlib import Path
 from typing import Any
@@ -11,6 +14,7 @@ import pytest
 
 from ballot.cli.command_line import ConsoleError
 from ballot.cli.members import (
+    _confirm_accents,
     _default_column,
     _language_notes,
     _linked_twice,
@@ -22,7 +26,7 @@ from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls
 from ballot.cluster.node import NodeFile, SiteOptions, site_addresses
 from ballot.files.lists.links import LinkedMember, Links
-from ballot.files.lists.people import People, PersonRow
+from ballot.files.lists.people import People, PersonRow, read_people
 from ballot.office.draft.election_file import FILE_EXAMPLE, BadFile, PaperFile, read_election_file
 from tests.support.errors import raises
 
@@ -169,3 +173,57 @@ def test_two_columns_of_addresses_are_a_question_or_a_warning(tmp_path, capsys):
         _default_column(people, ask=True)
     assert _default_column(people, ask=False) == "Home email"
     assert "'Home email'" in capsys.readouterr().err
+
+
+def people_in(folder, encoding, names=("Ann Lee", "Łukasz Wałęsa")):
+    (folder / "list.csv").write_text("\n".join(["name", *names]), encoding=encoding)
+    return read_people(folder / "list.csv")
+
+
+def confirm_on_a_terminal(people, typed, *, ask=True):
+    """Returns the warnings."""
+    warnings = []
+    keyboard, terminal = os.openpty()
+    with (
+        open(keyboard, "wb", buffering=0) as keys,
+        open(terminal) as stdin,
+        open(os.dup(terminal), "w") as stderr,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        patch.setattr(sys, "stdin", stdin)
+        patch.setattr(sys, "stderr", stderr)
+        keys.write(typed)
+        asyncio.run(_confirm_accents(people, warnings.extend, ask=ask))
+    return warnings
+
+
+def test_a_terminal_confirms_accents_that_are_a_guess(tmp_path):
+    people = people_in(tmp_path, "cp1250")
+    warnings = confirm_on_a_terminal(people, b"Y\n")
+    assert warnings == [f"{people.file}: check the accents in “£ukasz Wa³êsa”"]
+
+
+@pytest.mark.parametrize("typed", [b"n\n", b"\n", b"\x04"])
+def test_any_answer_but_yes_saves_nothing(tmp_path, typed):
+    with raises(ConsoleError, "nothing was saved", "CSV UTF-8"):
+        confirm_on_a_terminal(people_in(tmp_path, "cp1250"), typed)
+
+
+def test_json_gets_no_question_about_accents(tmp_path):
+    assert confirm_on_a_terminal(people_in(tmp_path, "cp1250"), b"n\n", ask=False)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_a_known_encoding_needs_no_confirmation(tmp_path, encoding):
+    assert confirm_on_a_terminal(people_in(tmp_path, encoding), b"n\n") == []
+
+
+def test_a_long_list_shows_its_first_accented_names_and_each_other_accent(tmp_path):
+    names = [f"Müller {number}" for number in range(30)]
+    people = people_in(tmp_path, "cp1250", [*names, "Paweł"])
+    assert people.doubtful_cells() == [*names[:10], "Pawe³"]
+
+
+def test_the_code_fence_of_a_chat_is_no_member(tmp_path):
+    (tmp_path / "list.csv").write_text("```csv\nname,email\nAnn,a@x.org\n```\n")
+    assert [each.cells["name"] for each in read_people(tmp_path / "list.csv").people] == ["Ann"]

@@ -38,7 +38,7 @@ from ballot.web.audit.signatures import (
     hash_of,
     load_signer,
 )
-from ballot.web.base.api_types import Count
+from ballot.web.base.api_types import Count, Restores
 from ballot.web.results.export_job import zipped
 from tests.ballot.samples import contest, definition, ranked
 
@@ -80,9 +80,12 @@ def export(
     for name, signer in signers(folder).items():
         own = Count(name, f"{name}-A-1", 9, "aa", hash_of(result), 1_700_000_000)
         own_basis = UNSET if name in older else basis
-        counts[name] = signer.sign(SignedCount(KEY, status, own, own_basis))
+        none = Restores(name, ()) if what.edition else UNSET
+        signed = signer.sign(SignedCount(KEY, status, own, own_basis, none))
+        counts[name], restores = msgspec.structs.replace(signed, restores=UNSET), signed.restores
     data = exported(Path(), KEY, what, ballots, inputs)
-    files = {**encoded(data), "counts.json": msgspec.json.encode(SignedCounts(result, counts))}
+    evidence = SignedCounts(result, counts, restores=restores)
+    files = {**encoded(data), "counts.json": msgspec.json.encode(evidence)}
     return {name: text if name.endswith("l") else json.loads(text) for name, text in files.items()}
 
 

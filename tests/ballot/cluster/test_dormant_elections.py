@@ -12,7 +12,6 @@ from ballot.cluster.dormant_elections import (
     DormantElections,
 )
 from ballot.cluster.topology import COPIES, embedded_members, place
-from ballot.cluster.versions import LEVEL, LEVELS, SLEEP
 from otp.copies.copy_requests import Changes, ClusterNodes
 from otp.copies.directory import QUIET_SECONDS, REPLACE_SECONDS, Directory
 from otp.replication.messages import EntryId, Record
@@ -44,21 +43,14 @@ def own_dormant(count: int) -> dict[str, Record]:
     return dict(own[:count])
 
 
-def test_an_election_sleeps_only_when_no_node_is_older() -> None:
-    directory, dormant = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
-    assert dormant.may_sleep(KEY, QUIET) is None
-    dormant.levels = dict.fromkeys(dormant.unknown_levels(), LEVEL)
-    assert (dormant.may_sleep(KEY, QUIET - 1), dormant.may_sleep(KEY, QUIET)) == (None, ())
-    dormant.levels[SPARE] = LEVELS[SLEEP] - 1
-    directory.node_lost(SPARE, 0.0)
-    assert dormant.may_sleep(KEY, QUIET) is None
-    del dormant.levels[SPARE]
+def test_an_election_sleeps_only_when_the_nodes_are_quiet() -> None:
+    _, dormant = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
+    assert dormant.may_sleep(KEY, QUIET - 1) is None
     assert dormant.may_sleep(KEY, QUIET) == ()
 
 
 def test_it_sleeps_without_a_node_until_that_is_replaced() -> None:
     directory, dormant = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
-    dormant.levels = dict.fromkeys(EIGHT.nodes, LEVEL)
     directory.node_lost(MEMBERS[1], 0.0)
     assert dormant.may_sleep(KEY, QUIET) == (MEMBERS[1],)
     assert dormant.may_sleep(KEY, REPLACE_SECONDS) is None

@@ -169,13 +169,35 @@ def test_copies_are_on_the_disk_after_a_stop_and_in_ram_after_a_kill(
     killed = kept()
     killed.__enter__()
     assert copy.exists()
-    with raises(ClusterError, "kept", "another cluster"):
+    with raises(ClusterError, "kept", "another cluster", "--temporary"):
         kept().__enter__()
     for lock in killed._locks:
         os.close(lock)  # as the kernel does for a killed process
     delete_abandoned_runs(tmp_path / "ram")
     with kept():
         assert copy.exists()
+
+
+def test_copies_run_on_the_disk_and_return_there_from_a_killed_run_in_ram(
+    kept: Callable[..., Cluster], tmp_path: Path
+) -> None:
+    def vote(cluster: Cluster, expected: str, text: str) -> None:
+        file = cluster.data_dir / "MI-A-1" / "data.mdb"
+        file.parent.mkdir(exist_ok=True)
+        assert (file.read_text() if file.exists() else "") == expected
+        file.write_text(text)
+
+    with kept(data_dir=None) as cluster:
+        assert cluster.data_dir == tmp_path / "kept" / "copies"
+        vote(cluster, "", "first")
+    for ram, expected, text in (("one", "first", "second"), ("other", "second", "third")):
+        killed = kept(data_dir=tmp_path / ram).__enter__()
+        vote(killed, expected, text)
+        for lock in killed._locks:
+            os.close(lock)  # as the kernel does for a killed process
+    with kept(data_dir=None) as cluster:
+        vote(cluster, "third", "fourth")
+    assert [*tmp_path.rglob("data.mdb")] == [cluster.data_dir / "MI-A-1" / "data.mdb"]
 
 
 def test_a_kept_cluster_starts_again_with_the_umask_of_ubuntu(kept: Callable[..., Cluster]) -> None:

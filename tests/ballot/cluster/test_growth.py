@@ -47,10 +47,10 @@ def test_a_server_does_not_join_a_cluster_that_has_another_election_with_its_key
     prev: tuple[str, ...] | None,
     is_refused: bool,
 ) -> None:
-    assert why_not_to_join(records, NODE, tmp_path / "elections", tmp_path) == ""
+    assert why_not_to_join(records, NODE, tmp_path / "elections" / NODE, tmp_path) == ""
     record = Record(1002, members[0], members, "pending" if prev else "active", prev, 1, "x")
     records.change(KEY, lambda _: record)
-    reason = why_not_to_join(records, NODE, tmp_path / "elections", tmp_path)
+    reason = why_not_to_join(records, NODE, tmp_path / "elections" / NODE, tmp_path)
     assert (f"different elections with the key {KEY}" in reason) == is_refused
 
 

@@ -186,7 +186,7 @@ def test_the_times_of_sleep(tmp_path: Path, line: str, after: float, idle: float
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
-        ("sleep_after: 3 weeks", "'3 weeks' is not a duration: use seconds, or 30s"),
+        ("sleep_after: 3 weeks", "'3 weeks' is not a duration: use a number of seconds"),
         ("sleep_after: -1", "-1.* is not a duration"),
         ("sleep_idle: 0", "must be more than 0"),
     ],

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 import otp
 from ballot.cluster import sites
 from ballot.cluster.node import tree_file
-from otp.client import control_connection
+from otp.client.nodes import control_connection
 from otp.testing import eventually
 
 

@@ -20,7 +20,6 @@ from ballot.cluster.versions import (
     NEWEST,
     ONE_HOLDER,
     REPORT_OF_BALLOTS,
-    SLEEP,
     Version,
     level_of,
     site_version,
@@ -51,9 +50,9 @@ from tests.ballot.secret import holders, secret_definition
 
 ROLLS = ("open", "listed", "codes")
 NEW = NodeInfo(ROLLS, 0, EVENT_KINDS, "0.2.0", LEVEL)
-RELEASE_0_1 = msgspec.convert({"rolls": ROLLS, "now": 0, "events": EVENT_KINDS}, NodeInfo)
-WITHOUT_EVENTS = msgspec.convert({"rolls": ROLLS, "now": 0}, NodeInfo)
-OLDEST = otp.Undecodable(what="GetNodeInfo", to="manager", problem="unknown")
+LEVEL_2 = NodeInfo(ROLLS, 0, EVENT_KINDS, "0.1.0", 2)
+LEVEL_1 = NodeInfo(ROLLS, 0, (), "0.1.0", 1)
+LEVEL_0 = NodeInfo(ROLLS, 0, (), "0.1.0", 0)
 AWAY = otp.NodeDown(what="GetNodeInfo", to="manager@d", node="d")
 DONE = Recorded(4, 0, 3)
 
@@ -113,6 +112,7 @@ secrecy=named holders holders.name holders.key
 cast_envelope ask_for_key make_key confirm_key report_opening record_opening skip_community
 envelope_casted key_asked key_made key_confirmed opening_reported envelopes_opened community_skipped
 """
+ONLY_WITH_EDITION = "permit_command"
 
 
 def test_whatever_older_versions_cannot_read_has_a_level() -> None:
@@ -120,11 +120,13 @@ def test_whatever_older_versions_cannot_read_has_a_level() -> None:
     tags = [str(kind.__struct_config__.tag) for kind in get_args(Command)]
     methods = [f"contest.method={name}" for name in METHODS]
     known = {*parts(inspect.type_info(Definition)), *methods, *tags, *EVENT_KINDS}
-    older = {*f"{READ_BY_ALL_VERSIONS} {ONLY_WITH_CODES} {ONLY_IF_SECRET}".split()}
+    older = {
+        *f"{READ_BY_ALL_VERSIONS} {ONLY_WITH_CODES} {ONLY_IF_SECRET} {ONLY_WITH_EDITION}".split()
+    }
     never_stored = {"contest.rules.unranked=not-compared"}
     new = known - older - never_stored - {"contest.rules.strength=winning votes"}
     within = {name for name in new if any(name.startswith(f"{level}=") for level in LEVELS)}
-    assert new - within == {*LEVELS} - {REPORT_OF_BALLOTS, SLEEP, ONE_HOLDER, BACKUP_RESTORED}
+    assert new - within == {*LEVELS} - {REPORT_OF_BALLOTS, ONE_HOLDER, BACKUP_RESTORED}
     assert level_of(NEWEST) == LEVEL >= level_of(BACKUP_RESTORED) == 9
 
 
@@ -181,18 +183,18 @@ def connect(monkeypatch: pytest.MonkeyPatch, **answers: Any) -> tuple[Mailroom, 
 
 
 def test_older_nodes_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    _, elections = connect(monkeypatch, a=NEW, b=OLDEST, c=RELEASE_0_1, d=AWAY)
+    _, elections = connect(monkeypatch, a=NEW, b=LEVEL_0, c=LEVEL_2, d=AWAY)
     assert asyncio.run(elections.command(created("stv-minneapolis"))) == Refused(
         "older_version", "b runs an older version: upgrade it first"
     )
-    _, elections = connect(monkeypatch, a=NEW, b=OLDEST, c=WITHOUT_EVENTS)
+    _, elections = connect(monkeypatch, a=NEW, b=LEVEL_0, c=LEVEL_1)
     refused = asyncio.run(elections.check_versions(MailsSent.kind))
     assert refused is not None
     assert refused.text == "b, c run older versions: upgrade them first"
 
 
 def test_officers_read_who_can_help(monkeypatch: pytest.MonkeyPatch) -> None:
-    _, elections = connect(monkeypatch, a=NEW, b=WITHOUT_EVENTS)
+    _, elections = connect(monkeypatch, a=NEW, b=LEVEL_1)
     with pytest.raises(OfficeError) as raised:
         asyncio.run(check_versions(elections, MailsSent.kind))
     text = "b runs an older version: upgrade it first. Contact the administrator."
@@ -208,18 +210,18 @@ def test_a_sealed_vote_stays_sealed_until_the_older_node_is_upgraded(
         def members(self, key: str) -> list[Member]:
             return []  # any other call fails
 
-    _, elections = connect(monkeypatch, a=NEW, b=OLDEST)
+    _, elections = connect(monkeypatch, a=NEW, b=LEVEL_0)
     store = cast_type(OfficeStore, Unchanged())
     with pytest.raises(OfficeError, match="b runs an older version: upgrade it first"):
         asyncio.run(create(store, sample_vote(), elections, elections))
 
 
 def test_nodes_are_asked_once_and_only_for_something_new(monkeypatch: pytest.MonkeyPatch) -> None:
-    mailroom, elections = connect(monkeypatch, a=NEW, b=RELEASE_0_1, c=AWAY)
+    mailroom, elections = connect(monkeypatch, a=NEW, b=LEVEL_2, c=AWAY)
 
     async def send(*commands: Any) -> None:
         for each in commands:
-            assert await elections.command(each) == DONE
+            assert await elections.send(each) == DONE
 
     asyncio.run(send(cast("ann"), command(CreateElection, definition=definition("plurality"))))
     assert mailroom.asked == []
@@ -234,8 +236,7 @@ def answer(status: int, body: bytes = b"{}") -> bytes:
     return b"HTTP/1.0 %d -\r\n\r\n%b" % (status, body)
 
 
-KEY_ONLY = b'{"name": "CA", "public_key": null, "fingerprint": null}'
-WITH_EVENTS = msgspec.json.encode({"name": "CA", "events": EVENT_KINDS})
+WITH_LOW_LEVEL = b'{"name": "CA", "events": [], "version": "0.9.0", "level": 1}'
 WITH_LEVEL = b'{"name": "CA", "events": [], "version": "0.9.0", "level": 7}'
 
 
@@ -243,14 +244,13 @@ WITH_LEVEL = b'{"name": "CA", "events": [], "version": "0.9.0", "level": 7}'
     ("sent", "version"),
     [
         (answer(200, WITH_LEVEL), Version("0.9.0", 7)),
-        (answer(200, WITH_EVENTS), Version("0.1.0", 2)),
-        (answer(200, KEY_ONLY), Version("0.1.0", 1)),
-        (answer(404), Version("0.1.0", 0)),
+        (answer(200, WITH_LOW_LEVEL), Version("0.9.0", 1)),
+        (answer(404), None),
         (answer(502), None),
         (answer(200, b"<p>Under repair"), None),
         (b"", None),
     ],
-    ids=["new", "0.1", "without events", "without the address", "proxy", "other page", "nothing"],
+    ids=["new", "older", "without the address", "proxy", "other page", "nothing"],
 )
 def test_an_older_site_is_named(
     monkeypatch: pytest.MonkeyPatch, sent: bytes, version: Version | None

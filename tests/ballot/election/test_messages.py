@@ -30,6 +30,7 @@ from ballot.election.messages import (
     Choice,
     CloseElection,
     Command,
+    CommandPermitted,
     CommunitySkipped,
     ConfirmAction,
     ConfirmKey,
@@ -66,6 +67,7 @@ from ballot.election.messages import (
     OpenElection,
     OpeningReported,
     Paper,
+    PermitCommand,
     Recorded,
     RecordOpening,
     Refused,
@@ -161,6 +163,9 @@ COMMANDS: dict[str, Command] = {
     ),
     "decide_tie": DecideTie(**COMMON, decision=DECISION),
     "report_backup": ReportDownload(**COMMON, members=3, locked=True),
+    "permit_command": PermitCommand(
+        **COMMON, step=HASH, permit=b"p", follows=True, command=OpenElection(**COMMON)
+    ),
 }
 EVENTS: dict[str, Event] = {
     "election_created": ElectionCreated(*STAMP, "f/1", DEFINITION, bytes(32)),
@@ -198,6 +203,7 @@ EVENTS: dict[str, Event] = {
     "totals_counted": TotalsCounted(*STAMP, ((2, SLIP),), 3, Totals(1, (("a", 1),))),
     "box_set_aside": BoxSetAside(*STAMP, (HASH,), (ID,), 1, 9),
     "tie_decided": TieDecided(*STAMP, DECISION),
+    "command_permitted": CommandPermitted(*STAMP, HASH, b"p", True),
 }
 ANSWERS: dict[str, Answer] = {
     "recorded": Recorded(5, 3, 7),
@@ -206,6 +212,18 @@ ANSWERS: dict[str, Answer] = {
     "retry": Retry("why"),
 }
 GOLDEN = {
+    "permit_command": (
+        "89a474797065ae7065726d69745f636f6d6d616e64aa636f6d6d616e645f6964c410000102030405"
+        "060708090a0b0c0d0e0fa36b6579a3662f31a56163746f72a26d65b065787065637465645f766572"
+        "73696f6ec0a473746570c41000000000000000000000000000000000a67065726d6974c40170a766"
+        "6f6c6c6f7773c3a7636f6d6d616e6485a474797065ad6f70656e5f656c656374696f6eaa636f6d6d"
+        "616e645f6964c410000102030405060708090a0b0c0d0e0fa36b6579a3662f31a56163746f72a26d"
+        "65b065787065637465645f76657273696f6ec0"
+    ),
+    "command_permitted": (
+        "99a2637007cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
+        "00000000000000000000000000c41000000000000000000000000000000000c40170c3"
+    ),
     "change_officers": (
         "88a474797065af6368616e67655f6f66666963657273aa636f6d6d616e645f6964c4100001020304"
         "05060708090a0b0c0d0e0fa36b6579a3662f31a56163746f72a26d65b065787065637465645f7665"

@@ -155,7 +155,7 @@ def test_an_export_has_only_real_ballots_and_gives_the_same_result(tmp_path):
     with pytest.raises(FileError, match="fewer seats"):
         load(folder, seats=1)
     file = folder / "election.json"
-    assert "ballot-election/4" in file.read_text()
+    assert "ballot-election/6" in file.read_text()
     file.write_text(file.read_text().replace('"ballots": 3', '"ballots": 2'))
     with pytest.raises(FileError, match="more votes"):
         load(folder)

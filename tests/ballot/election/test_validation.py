@@ -43,7 +43,7 @@ def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
         ({"candidates": (Candidate("a", "A"), Candidate("a", "B"))}, "'a' is used twice"),
         ({"candidates": (Candidate("*", "Star"),)}, "'*' is used twice, or reserved"),
         ({"candidates": (Candidate("", "Nobody"),)}, "candidate id is empty"),
-        ({"candidates": (Candidate("a", ""),)}, "the name is empty"),
+        ({"candidates": (Candidate("a", ""),)}, "the name of the candidate 'a' is empty"),
         ({"candidates": (Candidate("a", LONG),)}, f"has {NAME_CHARS_MAX + 1} characters"),
         ({"seats": 0}, f"seats is 0, expected 1 to {CANDIDATES_MAX}"),
         ({"seats": 1001}, "seats is 1001, expected 1 to"),

@@ -17,13 +17,13 @@ ROOT = Path(__file__).resolve().parents[3]
 DATA = ROOT / "tests" / "data"
 REAL_FILES = ROOT.parent / "shared" / "data" / "ballot-files"
 ANSWERS = {
-    "equal_ranks_drop_a_candidate.csv": "yes",
-    "how_many_years.csv": "no",
-    "nameq.txt": "yes, and 1 is the best",
-    "newspaper_times.csv": "yes",
-    "no_header.csv": "a ballot",
-    "one_cell_first_ballot_lost.csv": "a ballot",
-    "option_table.csv": "yes",
+    "equal_ranks_drop_a_candidate.csv": "these candidates are equal",
+    "how_many_years.csv": "is ignored",
+    "nameq.txt": "the votes are in column 1",
+    "newspaper_times.csv": "is a candidate",
+    "no_header.csv": "is a ballot",
+    "one_cell_first_ballot_lost.csv": "is a ballot",
+    "option_table.csv": "is a candidate",
 }
 """The tables about which the command asks a question, and the true answer to it."""
 
@@ -56,7 +56,8 @@ def check(row, capsys):
     if file in ANSWERS:
         offered = dict(re.findall(r"^ *(.+):\s+ballot (count .+)$", message, re.M))
         assert code != 0
-        code = main(shlex.split(offered[ANSWERS[file]]))
+        (command,) = (offered[text] for text in offered if ANSWERS[file] in text)
+        code = main(shlex.split(command))
         output, message = capsys.readouterr()
 
     if row["winners"] == "REFUSE":

@@ -8,7 +8,7 @@ from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.no_ballots import is_json, is_result
 from ballot.files.reading import FileError
-from ballot.files.tables.questions import told
+from ballot.files.tables.questions import AmbiguousTable, told
 from ballot.report.result_text import result_text
 from ballot.report.tables import result_csv
 from tests.support.errors import raises
@@ -45,21 +45,35 @@ def test_the_own_output_holds_no_ballots(load, method):
         "Name,Stage 1,Stage 2,Stage 3\nAnn,50,34,34\nBen,30,40.5,60\nCarla,20,25.5,-\n",
         "round      1      2\nAnn    4,000  4,100\nBen    3,000  4,900\nCarla  2,000\n",
         "Round,Ann,Ben,Carla\n1,4,3,2\n2,4,5,\n",
-        "Round,Candidate,Votes\n1,Ann,4\n1,Ben,3\n1,Carla,2\n2,Ann,4\n2,Ben,5\n",
         "Round 1\nAnn: 4\nBen: 3\nCarla: 2\nCarla is out\n\nRound 2:\nAnn: 4\nBen: 5\n",
         "ROUND 1\nName  Votes\n----  -----\nAnn  4  in\n\nFINAL RESULT\nName  Votes\nAnn  5  won\n",
     ],
 )
-@pytest.mark.parametrize("method", ["irv", "plurality"])
-def test_the_rounds_of_other_programs_hold_no_ballots(load, text, method):
+def test_the_rounds_of_other_programs_hold_no_ballots(load, text):
     with raises(FileError, "no ballots", line=None):
+        load(text, method="irv")
+    with pytest.raises(FileError):  # plurality can count one round, but only if it is told which
+        load(text, method="plurality")
+
+
+@pytest.mark.parametrize("method", ["irv", "plurality"])
+def test_the_rounds_of_a_tally_are_not_added_up_unasked(load, method):
+    text = "Round,Candidate,Votes\n1,Ann,4\n1,Ben,3\n1,Carla,2\n2,Ann,4\n2,Ben,5\n"
+    with pytest.raises(AmbiguousTable):
         load(text, method=method)
+    data = load(text, method="plurality", told=told(["question=2"]))
+    assert (counted(data).winners, data.count) == (("Ben",), 9)
 
 
 def test_one_round_can_be_counted_as_a_tally(load):
     data = load(OVERTAKEN, method="plurality", told=told(["count=Round 1"]))
     assert counted(data).winners == ("Ann",)
-    assert not is_result(OVERTAKEN.replace("41", "50").replace("49", "40"), takes_tally=True)
+    leading = load(
+        "Candidate,Round 1,Round 2\nAnn,40,50\nBen,30,40\nCarla,20,\n",
+        method="plurality",
+        told=told(["shape=tally"]),
+    )
+    assert counted(leading).winners == ("Ann",)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,9 @@ import gzip
 import json
 import os
 import threading
+from unittest.mock import Mock
 
+import chardet
 import pytest
 
 from ballot.election.messages import Choice
@@ -15,6 +17,7 @@ from tests.support.errors import raises
 
 TEXT = "Zoë,Søren\n\nSøren\n"
 LINES = [(1, "Zoë,Søren"), (2, ""), (3, "Søren")]
+UNKNOWN = 'is not all in UTF-8, UTF-16 or Windows-1252; save the file as "CSV UTF-8"'
 
 
 def numbered(file, notes=None):
@@ -35,13 +38,11 @@ def lines(file, data, notes=None):
         TEXT.encode("utf-8-sig"),
         TEXT.encode("utf-16"),
         b"\xfe\xff" + TEXT.encode("utf-16-be"),
-        TEXT.encode("utf-16-le"),
         TEXT.encode("cp1252"),
         TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r\n").encode("utf-16"),
         TEXT.replace("\n", "\r").encode(),
         TEXT.replace("\n", "\r").encode("cp1252"),
-        TEXT.replace("\n", "\r").encode("mac_roman"),
         TEXT.replace("\n", "\r\r\n").encode(),
         TEXT.replace("\n", "\r\n", 1).encode(),
         TEXT.rstrip().encode(),
@@ -53,6 +54,59 @@ def test_encodings_and_line_ends(tmp_path, monkeypatch, data, block_bytes):
     monkeypatch.setattr(reading, "BLOCK_BYTES", block_bytes)
     assert lines(tmp_path / "votes.csv", data) == LINES
     assert read_text(tmp_path / "votes.csv", "a line").rstrip() == TEXT.rstrip()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SÃO,JOÃO",
+        "“IRMÃ”,MAÇÃ\xa0VERDE,JOÃO",
+        "René",
+        "Émile",
+        "Agnès Mérimée",
+        "OTTO,Zoë",
+        "Šárka",
+    ],
+)
+def test_names_that_resemble_another_encoding(tmp_path, text, encoding):
+    (tmp_path / "votes.csv").write_bytes(text.encode(encoding))
+    assert read_text(tmp_path / "votes.csv", "a line") == text
+
+
+@pytest.mark.parametrize("text", ["ZoÃ«", "# coding: cp1252\nZoë", "\x01\x02é", "王伟", "\ufffd"])
+def test_valid_utf_8_is_always_read_as_utf_8(tmp_path, text):
+    (tmp_path / "votes.csv").write_bytes(text.encode())
+    assert read_text(tmp_path / "votes.csv", "a line") == text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+@pytest.mark.parametrize("length", [29, 30, 31])
+def test_a_late_accent_at_the_end_of_a_block(tmp_path, monkeypatch, encoding, length):
+    monkeypatch.setattr(reading, "BLOCK_BYTES", 16)
+    text = "a" * length + "né\nAnn\n"
+    (tmp_path / "votes.csv").write_bytes(text.encode(encoding))
+    assert read_text(tmp_path / "votes.csv", "a line") == text
+
+
+@pytest.mark.parametrize(("first", "second"), [("utf-8", "cp1252"), ("cp1252", "utf-8")])
+def test_a_second_encoding_far_below_the_first(tmp_path, monkeypatch, first, second):
+    monkeypatch.setattr(reading, "BLOCK_BYTES", 16)
+    file = tmp_path / "votes.csv"
+    with raises(FileError, "not all in", file=file, line=22):
+        lines(file, "Zoë\n".encode(first) + b"Ann\n" * 20 + "Zoë\n".encode(second))
+
+
+def test_the_encoding_is_detected_once_for_each_content(tmp_path, monkeypatch):
+    detect = Mock(wraps=chardet.detect)
+    monkeypatch.setattr(chardet, "detect", detect)
+    file = tmp_path / "votes.csv"
+
+    assert lines(file, b"Ann") == [(1, "Ann")]
+    assert lines(file, "Åsa".encode()) == numbered(file)
+    assert lines(file, "Åsa!".encode("cp1252")) == [(1, "Åsa!")]
+
+    assert detect.call_count == 2
 
 
 def test_a_note_says_that_the_encoding_is_a_guess(tmp_path):
@@ -74,14 +128,13 @@ def test_a_note_says_that_the_encoding_is_a_guess(tmp_path):
             ": seems to be a workbook or another ZIP archive, not a text file; expected",
         ),
         (b"%PDF-1.7", ": seems to be a PDF, not a text file; expected a line"),
-        (b"Ann\nBen\0\n", ":2: contains NUL bytes, so it is not a text file; expected a line"),
-        ("Zoë\r\nSøren\r\n".encode() + b"Zo\xeb\r\n", ":3: is not in UTF-8 or Windows-1252; save"),
-        (b"Ann\nM\x81ller\n", ":2: is not in UTF-8 or Windows-1252; save the file as"),
-        (
-            b"Ann\n\xcb\xe5\xe1\xe8\xed\xe5\n",
-            ":2: is not in UTF-8 or Windows-1252; save the file as",
-        ),
-        (b"\xff\xfeA", ": is not valid UTF-16 text"),
+        (b"Ann\nBen\0\n", f":2: {UNKNOWN}"),
+        ("Zoë\r\nSøren\r\n".encode() + b"Zo\xeb\r\n", f":1: {UNKNOWN}"),
+        (b"O\x92Neil\r" + "O\u2019Neil\r".encode(), f":2: {UNKNOWN}"),
+        (b"ANT\xd4NIO\n" + "ANTÔNIO\n".encode(), f":2: {UNKNOWN}"),
+        (b"Ann\nM\x81ller\n", f":2: {UNKNOWN}"),
+        (TEXT.encode("utf-16-le"), f":1: {UNKNOWN}"),
+        (b"\xff\xfeA", f":1: {UNKNOWN}"),
     ],
     ids=ascii,
 )
@@ -151,3 +204,11 @@ def test_directories_in_any_encoding(tmp_path):
     first, second = str(caught.value).split("\n")
     assert "b.jsonl:1: unknown candidate 'a' at rank 1" in first
     assert "b.jsonl:3: a ballot must have exactly one of r, a, v, s and x" in second
+
+
+@pytest.mark.parametrize("name", ["Miloš", "£50", "€50"])
+def test_one_name_in_two_encodings_is_refused(tmp_path, name):
+    lines = f"{name}\n" * 2
+    (tmp_path / "votes.csv").write_bytes(lines.encode() + lines.encode("cp1252"))
+    with pytest.raises(FileError, match="is not all in UTF-8"):
+        read_text(tmp_path / "votes.csv", "a line")

@@ -280,3 +280,26 @@ def test_blank_lines_hide_no_clause_of_a_later_question(tmp_path):
         write_folder(tmp_path, sites(site))
     shown = re.findall("Welcome|Clause .", (tmp_path / "index.html").read_text())
     assert shown == ["Welcome", "Clause A", "Clause B", "Clause C"]
+
+
+@pytest.mark.long
+def test_a_line_separator_of_unicode_does_not_end_an_event():
+    with FakeSite(1) as site:
+        client = sites(site)
+        change = replace(client.history().changes[0], text="one\u2028two\x85three")
+        event = b"event: change\r\nid: 1\r\ndata: %b\r\n\r\n" % msgspec.json.encode(change)
+        site.answers[f"/api/elections/{KEY}/events"] = 200, {}, event
+
+        with closing(client.changes("")) as stream:
+            assert next(stream) == ("1", change)
+
+
+@pytest.mark.long
+def test_an_endless_line_leads_to_the_next_site(monkeypatch):
+    monkeypatch.setattr("ballot.follow.site_client.LINE_BYTES_MAX", 5_000)
+    reports = []
+    with FakeSite() as first, FakeSite(1) as second:
+        first.answers[f"/api/elections/{KEY}/events"] = 200, {}, b"a" * 6_000
+        with closing(sites(first, second, report=reports.append).changes("")) as stream:
+            assert next(change.number for _, change in stream if change) == 1
+    assert "a line of more than 5,000 bytes" in reports[0]

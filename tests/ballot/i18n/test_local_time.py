@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from ballot.i18n.local_time import BadTime, time_ms, time_of_day, time_text, zone_label, zone_name
@@ -91,4 +93,20 @@ def test_the_variable_tz_is_not_read_as_a_true_offset(monkeypatch: pytest.Monkey
     monkeypatch.setenv("TZ", "")
     usual = machine_zone()
     monkeypatch.setenv("TZ", "UTC-12")
+    monkeypatch.setattr("tzlocal.unix._cache_tz_name", None)
     assert machine_zone() == usual
+
+
+@pytest.mark.parametrize("name", ["Asia/Tokyo", ":Asia/Tokyo", "GMT", "EST5EDT"])
+def test_the_variable_tz_names_the_zone(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setenv("TZ", name)
+    assert machine_zone() == name.removeprefix(":")
+
+
+def test_the_variable_tz_names_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    file = "/usr/share/zoneinfo/Asia/Tokyo"
+    if not os.path.exists(file):
+        pytest.skip("this machine has no time zones of its own")
+    monkeypatch.setenv("TZ", f":{file}")
+    monkeypatch.setattr("tzlocal.unix._cache_tz_name", None)
+    assert machine_zone() == "Asia/Tokyo"

@@ -8,7 +8,9 @@ import pytest
 
 from ballot.election.counting.result import Votes
 from ballot.election.counting.tally import CountInputs, count
+from ballot.i18n.language import language, speaking
 from ballot.i18n.numbers import count as counted
+from ballot.i18n.numbers import listing
 from ballot.report.sentences import round_sentences
 from tests.ballot.samples import definition, ranked
 
@@ -39,3 +41,10 @@ def test_each_round_says_what_happens() -> None:
     assert round_sentences(what, count(what, {}, CountInputs(lot="x"))) == (
         "No candidate has any votes.",
     )
+
+
+@pytest.mark.parametrize("code", ["en", "de"])
+def test_a_name_with_a_comma_reads_as_one(code):
+    with speaking(language(code)):
+        assert listing(["Müller, François", "Ann Lee"]) == "Müller, François; Ann Lee"
+        assert ";" not in listing(["“Yes, but”", "Bo (1,412)"])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from ballot.election.messages import UNCHANGED, CandidateChanges, NewName, Refus
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.office import actions
 from ballot.office.background import VoteWatcher, run_office
-from ballot.office.database import NewOwner, Proxy
+from ballot.office.database import NewOwner, OfficeStore, Proxy
 from ballot.office.draft.form import DraftForm
 from ballot.office.loops import Loops
 from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails
@@ -330,6 +330,23 @@ def test_a_vote_that_does_not_answer_delays_no_other(paper):
     (problem,) = asyncio.run(VoteWatcher(store, SITES[0]).poll_all(writers, START)).items()
     assert problem == ("lake/a", "This is not possible: there is no such election.")
     assert store.members(KEY)[0].voted_at == START
+
+
+def test_a_round_waits_for_a_locked_file_only_once(paper):
+    store, _ = paper
+    keys = [f"lake/{name}" for name in "abc"]
+    for key in keys:
+        store.save(sample_vote(key=key, sealed={key: sample_vote().sealed[KEY]}))
+    statements = []
+    store._db.execute("pragma busy_timeout = 0")
+    store._db.set_trace_callback(statements.append)
+
+    with closing(OfficeStore(store.file)) as other, other.change():
+        polling = VoteWatcher(store, SITES[0]).poll_all(Writers(*BOTH, *keys), START)
+        problems = asyncio.run(polling)
+
+    assert problems == dict.fromkeys([KEY, *keys], "nothing was saved: database is locked")
+    assert statements.count("begin immediate") == 1
 
 
 def test_a_vote_that_is_being_sealed_is_no_problem(paper):

@@ -46,6 +46,8 @@ class Cluster:
         self.done.add((type(command), key))
         return Recorded(1, 0, 1)
 
+    send = command
+
 
 @pytest.fixture
 def store(tmp_path):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import msgspec
@@ -171,6 +172,31 @@ def test_a_mail_that_cannot_be_read_stops_no_other(tmp_path, wrong):
     asyncio.run(run())
     assert inbox.addresses() == [member(1).email]
     assert [*store.problems] == [*OfficeStore(store.file).problems] == ["Mail 1"]
+
+
+def test_a_thread_does_not_join_the_transaction_of_another(tmp_path):
+    with closing(store_with(tmp_path)) as store, ThreadPoolExecutor(1) as other:
+        with pytest.raises(LookupError), store.change():
+            store.delete(KEY)
+            seen = other.submit(store.vote, KEY).result()
+            written = other.submit(store.set_officer, Officer("Ann", bytes(16)))
+            raise LookupError
+        written.result()
+
+        assert seen is not None
+        assert store.vote(KEY) == seen
+        assert [each.name for each in store.officers()] == ["Ann"]
+
+
+def test_a_closed_store_is_closed_for_every_thread(tmp_path):
+    store = store_with(tmp_path)
+    with ThreadPoolExecutor(1) as earlier, ThreadPoolExecutor(1) as later:
+        earlier.submit(store.votes).result()
+        store.close()
+        with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+            later.submit(store.votes).result()
+
+    assert [*tmp_path.glob("*-wal")] == []  # the last connection deletes it
 
 
 def test_a_vote_and_a_member_that_cannot_be_read_are_named(tmp_path):

@@ -150,7 +150,7 @@ def test_a_misspelled_heading_is_not_set_aside():
 
 
 def test_a_doubt_is_raised_even_if_the_winner_on_paper_is_the_same():
-    with raises(ValueError, "(OK)", "make this clear"):
+    with raises(ValueError, "the words in the cells", "make this clear"):
         read(b"a,b,c\nOK,(OK),\nOK,,OK\nOK,OK,\nOK,,\n", definition("approval"))
 
 

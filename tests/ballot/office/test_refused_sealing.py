@@ -27,6 +27,8 @@ class Cluster:
     async def command(self, command, *, timeout):
         return Refused("election_exists", f"{command.key}: any words")
 
+    send = command
+
 
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_lost_record_takes_no_links_from_members(tmp_path, is_lost):

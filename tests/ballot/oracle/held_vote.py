@@ -12,6 +12,7 @@ from ballot.election import messages as m
 from ballot.election.candidates import present
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import count
+from ballot.election.edition import with_edition
 from ballot.election.opening import STEPS
 from ballot.election.paper_totals import with_totals_rule
 from ballot.election.rules import ballots_counted, count_inputs
@@ -51,7 +52,7 @@ def link_holders(form, members, proxies):
 class HeldVote(secret.Vote):
     """A sealed vote, secret or not. `roll` has the weight of each member by name.
 
-    With `is_old`, it is sealed as versions without `casting_vote` and `paper_totals` sealed it.
+    With `is_old`, it is sealed without `casting_vote`, `paper_totals` and `edition`.
     """
 
     def __init__(self, form, roll, *, is_old=False):
@@ -61,7 +62,7 @@ class HeldVote(secret.Vote):
             rules = replace(sealed.contest.rules, casting_vote=UNSET)
             sealed = replace(sealed, contest=replace(sealed.contest, rules=rules))
         else:
-            sealed = with_totals_rule(sealed)
+            sealed = with_edition(with_totals_rule(sealed))
         self.is_secret = bool(draft.secret)
         if self.is_secret:
             sealed = replace(sealed, secrecy="secret", holders=secret.holders())

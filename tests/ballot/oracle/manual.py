@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections import Counter
 from fractions import Fraction
-from itertools import combinations, product
+from itertools import combinations, pairwise, product
 
 NOBODY = "none-of-these"
+REOPEN = "ron"
+"""The id of the candidate "RON", which stands for "Re-open nominations"."""
 STV = "stv-scottish-wigm"
 MEEK = "stv-meek"
 RANKED = ("irv", STV, "schulze", MEEK)
@@ -20,7 +22,7 @@ ROWS = (1, 2)
 
 DECIDING_FIELDS = {
     *("shares", "proxies", "method1", "seats1", "choices1", "candidates1", "none1", "tie1"),
-    *("majority1", "majority1_usual", "quorum1", "turnout1", "bloc1"),
+    *("majority1", "majority1_usual", "quorum1", "turnout1", "bloc1", "ordinary1"),
     *(
         f"{rule}1_{menu}{row}"
         for rule, menu, row in product(("majority", "quorum"), ("more", "part", "of"), ROWS)
@@ -36,7 +38,7 @@ NEUTRAL_FIELDS = {
 
 def check_fields(names):
     """Raises LookupError for a field of the form whose effect on the result is not known here."""
-    if unknown := {*names} - DECIDING_FIELDS - NEUTRAL_FIELDS:
+    if unknown := {name.partition(":")[0] for name in names} - DECIDING_FIELDS - NEUTRAL_FIELDS:
         raise LookupError(f"add {sorted(unknown)} to manual.py and to random_votes.py")
 
 
@@ -53,7 +55,7 @@ def allows_setting_aside(form, in_box, handed_out):
 
 def candidates(form):
     """Returns everything that a ballot can choose."""
-    return form["candidates1"].split() + ([NOBODY] if form["none1"] else [])
+    return form["candidates1"].lower().split() + ([NOBODY] if form["none1"] else [])
 
 
 def marks_limit(form):
@@ -144,15 +146,24 @@ def misses_turnout(form, ballots, roll):
     return "turnout1" in form and motion(form, all_yes, roll) == "no decision"
 
 
-def winners(form, ballots, standing):
-    """Returns all possible sets of winners among the candidates who have not withdrawn."""
+def winners(form, ballots, standing, *, is_old=False):
+    """Returns all possible sets of winners among the candidates who have not withdrawn.
+
+    `is_old`: the vote was sealed when "Re-open nominations" could win only one seat.
+    """
     method = form["method1"]
     seats = int(form["seats1"])
+    can_vacate = REOPEN in standing and seats > 1 and not is_old and "ordinary1:RON" not in form
     if method == "star":
+        if can_vacate:
+            standing = _not_rejected(ballots, standing)
         return _bloc_star(ballots, standing, seats)
     if method not in RANKED:
         left = [(weight, {*marks} & {*standing}) for weight, marks in ballots]
         valid = [ballot for ballot in left if len(ballot[1]) <= marks_limit(form)]
+        if can_vacate:
+            marked = [(weight, dict.fromkeys(marks, 1)) for weight, marks in valid]
+            standing = _not_rejected(marked, standing)
         return _most_marks(valid, standing, seats)
     orders = [(weight, _order(ranks, standing, method)) for weight, ranks in ballots]
     orders = [(weight, order) for weight, order in orders if order]
@@ -160,7 +171,33 @@ def winners(form, ballots, standing):
         return NO_WINNER
     if method == "irv":
         return _irv(orders, standing)
-    return {STV: _stv, MEEK: _meek, "schulze": _schulze}[method](orders, standing, seats)
+    if method == "schulze":
+        if can_vacate:
+            places = [(w, {n: len(order) - order.index(n) for n in order}) for w, order in orders]
+            standing = _not_rejected(places, standing)
+        return _schulze(orders, standing, seats)
+
+    # Each ballot ranks all copies where it ranks the option, but a copy waits for its turn.
+    chain = [REOPEN, *(f"copy {n}" for n in range(1, seats))] if can_vacate else []
+    orders = [
+        (weight, [each for name in order for each in (name == REOPEN and chain) or [name]])
+        for weight, order in orders
+    ]
+    found = (_stv if method == STV else _meek)(orders, standing, seats, chain)
+    return {each - {*chain[1:]} for each in found}
+
+
+def _not_rejected(ballots, names):
+    """Returns those whom "Re-open nominations" does not beat. Higher numbers are better marks."""
+
+    def lead(a, b):
+        return sum(weight for weight, marks in ballots if marks.get(a, 0) > marks.get(b, 0))
+
+    return [name for name in names if lead(name, REOPEN) >= lead(REOPEN, name)]
+
+
+def _next_copies(chain, elected):
+    return {copy for before, copy in pairwise(chain) if before in elected}
 
 
 def _unbeaten(names, seats, beats):
@@ -205,7 +242,7 @@ def _irv(ballots, names):
     return {each for name in last for each in _irv(ballots, {*names} - {name})}
 
 
-def _stv(ballots, names, seats):
+def _stv(ballots, names, seats, chain):
     one = 100_000  # five decimal places
     quota = (len(ballots) // (seats + 1) + 1) * one
 
@@ -215,14 +252,15 @@ def _stv(ballots, names, seats):
             votes[holder] += value
         rounds = [votes, *earlier]
         new = {name for name in hopeful if votes[name] >= quota}
-        hopeful = hopeful - new
+        hopeful = (hopeful - new) | _next_copies(chain, new)
         elected = elected | new
         surpluses = surpluses | {name for name in new if votes[name] > quota}
         if len(elected) == seats:
             return {frozenset(elected)}
-        if len(elected | hopeful) <= seats:
+        if len(elected | hopeful) <= seats and not (surpluses and hopeful & {*chain}):
             return {frozenset(elected | hopeful)}
-        records = {name: [each[name] for each in rounds] for name in surpluses or hopeful}
+        votes.update(dict.fromkeys(hopeful, 0))
+        records = {name: [each.get(name, -1) for each in rounds] for name in surpluses or hopeful}
         extreme = (max if surpluses else min)(records.values())
         found = set()
         for name in (name for name in records if records[name] == extreme):
@@ -238,7 +276,7 @@ def _stv(ballots, names, seats):
     return stage([(one, order[0], order) for _, order in ballots], {*names}, set(), set(), [])
 
 
-def _meek(ballots, names, seats):
+def _meek(ballots, names, seats, chain):
     """A tie for the last place may go either way here."""
     one = 10**9
 
@@ -248,7 +286,8 @@ def _meek(ballots, names, seats):
     def stage(keep, hopeful, elected):
         if len(elected) == seats:
             return {frozenset(elected)}
-        if len(elected | hopeful) <= seats:
+        all_fit = len(elected | hopeful) <= seats
+        if all_fit and not hopeful & {*chain}:
             return {frozenset(elected | hopeful)}
         before = float("inf")
         while True:
@@ -256,14 +295,18 @@ def _meek(ballots, names, seats):
             for _, order in ballots:
                 value = one
                 for name in dict.fromkeys(order):
-                    taken = up(value * keep[name], one)
+                    taken = up(value * keep.get(name, 0), one)
                     votes[name] += taken
                     value -= taken
             quota = votes.total() // (seats + 1) + 1
             if new := {name for name in hopeful if votes[name] >= quota}:
-                return stage(keep, hopeful - new, elected | new)
+                copies = _next_copies(chain, new)
+                keep = keep | dict.fromkeys(copies, one)
+                return stage(keep, (hopeful - new) | copies, elected | new)
             surplus = max(0, sum(votes[name] - quota for name in elected))
             if surplus < 1000 or surplus >= before:
+                if all_fit:
+                    return {frozenset(elected | hopeful)}
                 limit = min(votes[name] for name in hopeful) + surplus
                 last = [name for name in hopeful if votes[name] <= limit]
                 return {each for n in last for each in stage(keep | {n: 0}, hopeful - {n}, elected)}

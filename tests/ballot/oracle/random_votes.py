@@ -3,7 +3,8 @@
     python -m tests.ballot.oracle.random_votes --seed 0 --votes 5000
 
 A vote starts from the officers' form. It mixes secrecy, shares, proxies, quorums, majorities, "None
-of these", changed ballots, new links, paper, withdrawals, invalid ballots and ties for officers.
+of these", "Re-open nominations", changed ballots, new links, paper, withdrawals, invalid ballots
+and ties for officers.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from ballot.election.candidates import present
 from ballot.report import minutes
 from tests.ballot.oracle import manual
 from tests.ballot.oracle.held_vote import HeldVote, link_holders
-from tests.ballot.oracle.manual import NOBODY, RANKED
+from tests.ballot.oracle.manual import NOBODY, RANKED, REOPEN
 
 NAMES = ("ann", "ben", "cleo", "dev", "eva", "finn")
 ORDINALS = ("1st", "2nd", "3rd", "4th", "5th", "6th", "7th")
@@ -75,6 +76,18 @@ def _variant_fields(random, form):
     return fields
 
 
+def _reopen_fields(random, form):
+    """Returns fields that add "Re-open nominations" to an election for several seats."""
+    if form["method1"] in ("motion", "irv") or form["none1"]:
+        return {}
+    fields = {"candidates1": f"{form['candidates1']}\nRON", "seats1": random.choice("234")}
+    if form["method1"] == "star":
+        fields["bloc1"] = "1"
+    if random.random() < 0.1:
+        fields["ordinary1:RON"] = "1"
+    return fields
+
+
 def _motion_fields(random, shares):
     form = random.choice(({}, {}, {"yes1": "For", "no1": "Against", "abstain1": "Neither"}))
     if not shares and random.random() < 0.1:  # formulas, as programs send them
@@ -103,6 +116,8 @@ class Meeting:
         self.form = random_form(self.random)
         if seed % 6 == 5:  # none of the seeds that tests name for their rare ballots
             self.form |= _variant_fields(self.random, self.form)
+        if seed % 12 in (8, 11):
+            self.form |= _reopen_fields(self.random, self.form)
         self.method = self.form["method1"]
         self.is_old = self.random.random() < 0.25
         self.names = manual.candidates(self.form)
@@ -172,7 +187,7 @@ class Meeting:
         dice = random.random()
         if dice < 0.03:
             self._join()
-        elif dice < 0.09 and len(self.roll) > 2:
+        elif dice < 0.09 and len(self.roll) > (SECRET_MIN if self.form["secret"] else 2):
             self.vote.remove(member, self._new_member() if dice < 0.07 else {})
             for record in (self.roll, self.online, self.paper):
                 record.pop(member, None)
@@ -185,7 +200,7 @@ class Meeting:
 
     def _withdraw(self):
         if len(self.standing) > 2:
-            gone = self.random.choice([name for name in self.standing if name != NOBODY])
+            gone = self.random.choice([n for n in self.standing if n not in (NOBODY, REOPEN)])
             self.standing.remove(gone)
             self.vote.officer(m.WithdrawCandidate, candidate=gone)
 
@@ -212,6 +227,8 @@ class Meeting:
         limit = manual.marks_limit(self.form)
         most = limit + 1 if has_mistake and self.method not in RANKED else limit
         chosen = random.sample(names, random.randint(1, min(len(names), most)))
+        if REOPEN in names and REOPEN not in chosen and random.random() < 0.4:
+            chosen[0] = REOPEN
         if self.method == "star":
             return {name: random.randint(1, 5) for name in chosen}
         if self.method not in RANKED:
@@ -305,7 +322,8 @@ class Meeting:
             assert not (result.winners or result.undecided), "should have missed the quorum"
             return
         if self.method != "motion":
-            self._compare_election(result, manual.winners(self.form, ballots, self.standing))
+            possible = manual.winners(self.form, ballots, self.standing, is_old=self.is_old)
+            self._compare_election(result, possible)
             return
         right = manual.motion(self.form, ballots, [*self.roll.values()])
         self._compare_motion(result, right)
@@ -338,7 +356,12 @@ class Meeting:
             possible = {each for each in possible if each >= {*chosen}}
         assert frozenset(result.winners) in possible, f"{result.winners} instead of {possible}"
         headline = self._minutes(result).headline
-        assert headline.startswith("Nobody is elected") == (NOBODY in result.winners), headline
+        people = {*result.winners} - {NOBODY, *(() if "ordinary1:RON" in self.form else (REOPEN,))}
+        is_nobody = bool(result.winners) and not people
+        assert headline.startswith("Nobody is elected") == is_nobody, headline
+        vacant = int(self.form["seats1"]) - len(people)
+        assert ("vacant" in headline) == bool(people and vacant), headline
+        assert result.vacant == vacant or not result.rules.vacant_seats, f"{result.vacant} vacant"
 
 
 def differences(seeds):

@@ -9,6 +9,7 @@ import pytest
 
 from ballot.election import validation
 from ballot.election.counting import motion, tally
+from ballot.election.counting.vacancies import Copies
 from ballot.election.majorities import Majority
 from ballot.office.draft import form, rule_menus
 from ballot.report import reason
@@ -45,6 +46,10 @@ def test_a_rank_that_all_skip_and_an_overvote_in_the_last_row_agree_with_the_man
     assert not "\n".join(differences([781245427, 781317506]))
 
 
+def test_paper_ranks_that_look_like_scores_or_totals_agree_with_the_manual():
+    assert not "\n".join(differences([749, 961, 2336, 2426, 2864, 3579, 9484]))
+
+
 def test_the_second_implementation_imports_nothing_from_the_product():
     nodes = [*ast.walk(ast.parse(Path(manual.__file__).read_text()))]
     modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
@@ -66,7 +71,8 @@ def test_it_knows_every_menu_of_the_page(site):
     draft(site[1], form.QuestionForm())
     fields = {*Page(site[0].get(PAGE).text).fields}
     assert "quorum1_part1" in fields
-    manual.check_fields(fields - {"revision"})
+    for_edit_conflicts = {"revision", "shown", "shown_titles"}  # hidden, and never saved
+    manual.check_fields(fields - for_edit_conflicts)
 
 
 def two_deciders(patch):
@@ -95,6 +101,14 @@ def old_result_is_not_corrected(patch):
     patch.setattr(reason, "corrected", lambda *_: None)
 
 
+def rejected_candidates_win(patch):
+    patch.setattr(tally, "vacancy_options", lambda _: [])
+
+
+def surplus_reaches_no_copy(patch):
+    patch.setattr(Copies, "ranked", lambda _, pile, *ids: pile)
+
+
 def rankings_are_tallied_by_member(patch):
     members = tally._members
 
@@ -120,3 +134,10 @@ def rankings_are_tallied_by_member(patch):
 def test_a_fault_in_the_count_is_noticed(monkeypatch, fault, complaint):
     fault(monkeypatch)
     assert any(complaint in text for text in differences(range(VOTES)))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", [rejected_candidates_win, surplus_reaches_no_copy])
+def test_a_fault_with_vacant_seats_is_noticed(monkeypatch, fault):
+    fault(monkeypatch)
+    assert any("instead of" in text for text in differences(range(8, VOTES, 12)))

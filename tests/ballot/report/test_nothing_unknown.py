@@ -27,6 +27,7 @@ from ballot.web.office.vote_page import STEP_OF
 NOT_IN_HISTORY = {
     *("ballot_casted", "ballot_replaced", "envelope_casted"),  # they would show who votes when
     *("key_asked", "key_made", "key_confirmed", "envelopes_opened"),  # sites do this by themselves
+    "command_permitted",  # the command itself follows
 }
 
 

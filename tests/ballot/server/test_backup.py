@@ -31,6 +31,7 @@ from ballot.server.backup_file import Entries, OfficeTables, RecordStore, read_l
 from ballot.server.backup_source import log_folder
 from ballot.server.backup_target import Restored
 from ballot.web.secret.key_file import KeyFile, keys_file
+from ballot.web.secret.key_folder import ID_FILE
 from otp.copies.sleeping_files import read_mark
 from otp.copies.store import Store
 from tests.ballot.server.saved_server import NODE, NODE_YAML, SMALL_FILES, SavedServer
@@ -148,6 +149,17 @@ def test_a_backup_has_no_keys_of_envelopes(server):
     assert not keys_file(new.folder, "CLUB").exists()
 
 
+def test_a_backup_has_the_locks_but_nothing_that_leads_to_the_working_keys(server):
+    server.config.write_text(f"{NODE_YAML}key_dir: /state/of/the/old/server\n")
+    (server.folder / ID_FILE).write_text("0123")
+    with server.office() as office:
+        office.replace_locks(OPEN, {b"Ann": b"a lock"})
+    new = restored(server)
+    with new.office() as office:
+        assert office.locks(OPEN) == {b"Ann": b"a lock"}
+    assert (new.node.key_dir, (new.folder / ID_FILE).exists()) == (None, False)
+
+
 def test_a_backup_is_locked_and_private(file):
     assert not any(text in file.read_bytes() for text in (b"CODE", b"CLUB", b"content of"))
     assert file.stat().st_mode & 0o077 == 0
@@ -190,6 +202,12 @@ def test_a_large_server_needs_little_memory(server):
 # ------------------------------------------------------------ while people vote
 
 
+def test_a_vote_that_ends_during_a_backup_is_not_restored_as_open(server, monkeypatch):
+    """Its locks go when it ends, so the open vote would have no key."""
+    meanwhile(monkeypatch, lambda: server.certify(OPEN))
+    assert restored(server).ledger(OPEN).election.status == "certified"
+
+
 def test_logs_are_read_before_their_records_and_the_file_of_the_officers(server, monkeypatch):
     def finish() -> None:
         server.cast(OPEN, "late")
@@ -199,6 +217,7 @@ def test_logs_are_read_before_their_records_and_the_file_of_the_officers(server,
         with server.office() as office:
             office.update(OPEN, closed_at=7, ended_at=7, contact="later")
 
+    monkeypatch.setattr(backup_source, "ENDS_LOCKS", ())  # as in the backups of 0.9.0
     meanwhile(monkeypatch, finish)
     new = restored(server)
     kinds = [*dict.fromkeys(map(type, parts(new.folder.with_name("votes.backup"))))]
@@ -447,7 +466,7 @@ def test_a_terminal_asks_twice_for_a_new_passphrase(monkeypatch):
 
 
 def test_nobody_must_vote_again_if_all_unfinished_votes_have_lost_their_keys(tmp_path):
-    lost = Restored(BACKUP_AT, 2, unfinished=(OPEN,), unopened=(OPEN,))
+    lost = Restored(BACKUP_AT, 2, unfinished=(OPEN,), locked=(), lost=(OPEN,))
     assert "vote again" not in " ".join(backup._report(lost, tmp_path))
 
 

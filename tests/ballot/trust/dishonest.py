@@ -46,6 +46,8 @@ def likely(world):
         "actor": people,
         "command_id": [*(dice.randbytes(16) for _ in range(6)), *state.requests],
         "request": [*state.requests],
+        "permit": [bytes(32)],
+        "step": [bytes(16), *state.requests],
         "at": [world.now, world.now, state.closes, world.now - 60 * MINUTE],
         "closes": [world.now + MINUTE],
         "round": [state.round + 1],

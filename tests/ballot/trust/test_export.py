@@ -9,6 +9,7 @@ from io import BytesIO
 from zipfile import ZipFile
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 pytest.importorskip("litestar")
@@ -31,8 +32,12 @@ def exported(world, hold=World.hold):
         counts = {}
         for name, site in world.sites.items():
             made = await world.task(name)
-            counts[name] = site._signer.sign(SignedCount(KEY, made.status, made.count, made.basis))
-        return await world.task("NY", ballot_file, "export.zip", made.count.hash, counts)
+            restores = made.restores if world.edition else UNSET
+            own = SignedCount(KEY, made.status, made.count, made.basis, restores)
+            own = site._signer.sign(own)
+            counts[name] = replace(own, restores=UNSET)
+        asked = "export.zip", made.count.hash, counts, False, own.restores
+        return await world.task("NY", ballot_file, *asked)
 
     with world.running(), ZipFile(BytesIO(asyncio.run(run()))) as zip:
         return {name: zip.read(name) for name in zip.namelist()}

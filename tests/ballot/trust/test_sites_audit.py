@@ -280,21 +280,16 @@ async def test_an_epoch_with_an_impossible_time_breaks_a_rule(world):
         await world.task("NY", audited_log.state_of_log)
 
 
-@pytest.mark.parametrize("is_true", [True, False])
 @in_loop
-async def test_a_report_names_no_ballots_only_if_a_node_is_really_older(world, is_true):
+async def test_a_writer_gets_no_report_without_ballots_by_claiming_an_older_version(world):
     await closed(world)
     old = m.Refused("older_version", "NY-A-1 runs an older version: upgrade it first")
 
     async def command(sent, timeout):
         return old if sent.report.ballots else await world.command(sent)
 
-    async def check_versions(what, timeout):
-        return old if is_true else None
-
-    cluster = SimpleNamespace(command=command, check_versions=check_versions)
-    await world.sites["MI"]._poll(cluster, world.reads("MI"))
-    assert ("MI" in world.state.opening.outer.reports) == is_true
+    await world.sites["MI"]._poll(SimpleNamespace(command=command), world.reads("MI"))
+    assert "MI" not in world.state.opening.outer.reports
 
 
 # --- the own copy --------------------------------------------------------------------------------

@@ -83,6 +83,7 @@ class World:
         self.away = dice.choice([""] * 6 + [*NAMES]) if self.kind == "secret" else ""
         self.in_hall = IN_HALL if self.kind != "shares" and dice.random() < 0.3 else []
         self.has_small_box = self.kind == "secret" and random.Random(f"box {seed}").random() < 0.5
+        self.edition = random.Random(f"edition {seed}").choice([UNSET, 2])
         rules = m.Rules(tie="lot" if self.kind == "shares" else dice.choice(["lot", "officers"]))
         candidates = tuple(m.Candidate(id, id) for id in CANDIDATES)
         self.contest = m.Contest("q", "plurality", candidates, rules)
@@ -279,6 +280,7 @@ class World:
             holders=holders() if self.kind == "secret" else UNSET,
             paper_totals=self.has_totals or UNSET,
             small_box="set-aside" if self.kind == "secret" else UNSET,
+            edition=self.edition,
         )
         if self.kind == "shares":  # any one kind, so that logs with both limits are audited
             changes = {"about": "x" * 2_001, "long_about": True, **changes}

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ballot.election import messages as m
 from ballot.election.candidates import changes_problem
 from ballot.election.counting.tally import METHODS, CountInputs, Shares, count
+from ballot.election.edition import with_edition
 from ballot.election.envelopes import (
     INFORMAL,
     ballot_text,
@@ -78,11 +79,16 @@ RULES = {
 }
 
 
-def random_export(seed: int, method: str = "") -> dict[str, bytes]:
-    """Returns the files of an export that `ballot verify` must accept."""
+def random_export(seed: int, method: str = "", *, is_new: bool = False) -> dict[str, bytes]:
+    """Returns the files of an export that `ballot verify` must accept.
+
+    With `is_new`, the vote has the current edition, and most have options that leave seats vacant.
+    """
     random = Random(seed)
     names = random.choice([NAMES, NAMES, NAMES[:1]])
     definition = _definition(random, method or [*METHODS][seed % len(METHODS)], names)
+    if is_new:
+        definition = _with_options(random, definition)
     contest = definition.contest
 
     number = random.choice([0, 1, 2, 2, 3, 4, 4, 6, 8, 12, 40])
@@ -92,6 +98,12 @@ def random_export(seed: int, method: str = "") -> dict[str, bytes]:
         lot=random.choice(["", random.randbytes(8).hex(), "Würfel"]),
         changes=_changes(random, definition),
     )
+
+    if is_new and contest.rules.vacant_seats and KIND_OF_METHOD[contest.method] == "r":
+        option = next(each.id for each in contest.candidates if each.none_of_the_above)
+        ballots += {m.Choice("r", ((option,),)): random.choice([0, number // 2, number])}
+        number = ballots.total()
+        inputs = replace(inputs, eligible=inputs.eligible and number + 1)
 
     voters = None
     proof = UNSET
@@ -134,7 +146,8 @@ def tied_motion(seed: int) -> dict[str, bytes]:
 def _files(random, names, definition, ballots, inputs, *, voters=None, proof=UNSET):
     result = count(definition, ballots, inputs)
     basis = basis_of(definition.contest, ballots, inputs, voters)
-    signed = replace(_signed_counts(random, names, result, basis, inputs.salt), opening=proof)
+    counts = _signed_counts(random, names, result, basis, inputs.salt, definition.edition)
+    signed = replace(counts, opening=proof)
     data = exported(Path(), KEY, definition, ((n, each) for each, n in ballots.items()), inputs)
     files = {**encoded(data), "counts.json": msgspec.json.encode(signed)}
     if voters is not None:
@@ -176,13 +189,22 @@ def _definition(random, method, names):
             definition = changed
 
     # Some rules exclude each other, so none may always come first. A new rule needs values above.
-    rules = m.Rules.__struct_fields__
+    rules = [name for name in m.Rules.__struct_fields__ if name != "vacant_seats"]
     for name in (*random.sample(rules, len(rules)), "tie"):
         more = replace(definition.contest.rules, **{name: random.choice(RULES[name])})
         changed = replace(definition, contest=replace(definition.contest, rules=more))
         if random.random() < 0.5 and not definition_problem(changed):
             definition = changed
     return definition
+
+
+def _with_options(random, definition):
+    contest = definition.contest
+    if contest.method != "motion":
+        options = random.choices(contest.candidates, k=random.choice([1, 1, 1, 2]))
+        candidates = (replace(c, none_of_the_above=c in options) for c in contest.candidates)
+        contest = replace(contest, candidates=tuple(candidates))
+    return with_edition(replace(definition, contest=contest))
 
 
 def _contest(random, method):
@@ -279,7 +301,8 @@ def _secret_ballots(random, definition):
     reports = []
     for step in STEPS:
         for name in dict.fromkeys(new_opening(definition).pair(step)):
-            report = m.Report(cast, parts[step], ballots=UNSET if random.random() < 0.03 else box)
+            is_old = random.random() < 0.03 and not definition.edition
+            report = m.Report(cast, parts[step], ballots=UNSET if is_old else box)
             text = signed_text(KEY, m.OpeningReported.kind, step, report)
             reports.append(SignedReport(name, step, report, signer(name).sign(text)))
     proof = OpeningProof(tuple(reports), tuple(Counter(contents).items()), added, removed)
@@ -293,20 +316,21 @@ def _content(random, contest):
     return bytes(random.randint(0, highest) for _ in range(size))
 
 
-def _signed_counts(random, names, result, basis, salt):
+def _signed_counts(random, names, result, basis, salt, edition=UNSET):
     is_alone = len(names) == 1
     events = (RestoreEvent(AT * 1000, random.choice([None, AT * 999])),) * random.randrange(2)
-    restores = Restores(names[0], events) if is_alone or events else UNSET
-    counts = {}
+    counts, lists = {}, {}
     for name in names:
+        restores = Restores(name, events) if is_alone or events or edition else UNSET
         own = Count(name, f"{name}-A-1", 9, "aa", hash_of(result, salt), AT)
         status = "closed" if random.random() < 0.2 else "certified"
-        own_basis = UNSET if random.random() < 0.05 else basis
+        own_basis = UNSET if random.random() < 0.05 and not edition else basis
         made = Signer(name, signer(name)).sign(SignedCount(KEY, status, own, own_basis, restores))
         counts[name] = replace(made, restores=UNSET)
-        if name == names[0]:
-            restores = made.restores
+        lists[name] = made.restores
 
     if not is_alone and random.random() < 0.2:
         counts[random.choice(names)] = "did not answer"
-    return SignedCounts(result, counts, alone=is_alone or UNSET, restores=restores)
+    # Older sites export their own list even if it is unsigned.
+    source = next(name for name in names if not (edition and isinstance(counts[name], str)))
+    return SignedCounts(result, counts, alone=is_alone or UNSET, restores=lists[source])

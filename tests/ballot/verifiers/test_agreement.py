@@ -13,10 +13,12 @@ import re
 import sys
 import tarfile
 from collections import Counter
+from itertools import product
 from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec import UNSET
 
 from ballot.cli import command_line
 from ballot.election.counting.tally import METHODS
@@ -26,6 +28,7 @@ from ballot.web.results.export_job import zipped
 from examples import verify as example
 from tests.ballot.cli.test_verify_secrets import files_of
 from tests.ballot.secret import CODES, holders
+from tests.ballot.verifiers import random_exports
 from tests.ballot.verifiers.alterations import altered, each_edit, signed_again
 from tests.ballot.verifiers.random_exports import AT, random_export, tied_motion
 from tests.compat.releases import archives
@@ -175,6 +178,70 @@ def test_both_fill_several_seats_alike(verdict, method):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(n, marks=pytest.mark.very_long) for n in (200, 400))]
+)
+def test_both_leave_the_same_seats_vacant(verdict, first):
+    with_copies = 0
+    for seed in range(first, first + 200):
+        files = random_export(seed, is_new=True)
+        assert verdict(zipped(files, AT), seed) == VERIFIED
+        with_copies += b'#2"' in files["counts.json"]
+    assert with_copies > 10
+
+
+def without_basis(counts):
+    for each in counts["counts"].values():
+        del each["basis"]
+
+
+def with_unsigned_restores(counts):
+    counts["counts"]["ZZ"] = "did not answer"
+    counts["restores"] = {"community": "ZZ", "events": []}
+
+
+REMOVALS = {
+    "basis": without_basis,
+    "restores": lambda counts: counts.pop("restores"),
+    "restores unsigned": with_unsigned_restores,
+    "opening": lambda counts: counts.pop("opening"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("signer", "evidence"),
+    [
+        *product(['"alone"', '"TX"'], ["basis", "restores", "opening", "envelopes"]),
+        ('"TX"', "restores unsigned"),
+    ],
+)
+def test_a_new_export_fails_without_its_evidence(tmp_path, capsys, monkeypatch, signer, evidence):
+    if evidence == "envelopes":  # only its signers can leave that out
+        monkeypatch.setattr(random_exports, "ballots_hash", lambda *_: UNSET)
+    files = export_with(signer, '"inner"', is_new=True)
+    counts = json.loads(files["counts.json"])
+    if evidence in REMOVALS:
+        REMOVALS[evidence](counts)
+    files["counts.json"] = json.dumps(counts).encode()
+
+    def exit_codes(content):
+        file = tmp_path / "export.zip"
+        file.write_bytes(content)
+        return command_line.main(["verify", str(file), "--json"]), example.main([str(file)])
+
+    vote = {"vote.json": b'{"format":"ballot-vote-export/1"}', "1.zip": zipped(files, AT)}
+    for content in (zipped(files, AT), zipped(vote, AT)):
+        assert exit_codes(content) == (FAILED, FAILED)
+        said = capsys.readouterr().out
+        assert f"({evidence.split()[0]})" in said and "evidence was removed" in said
+
+    # Nor can the file be made to look older: the edition is in the signed hash.
+    files["election.json"] = files["election.json"].replace(b"election/6", b"election/5")
+    assert {*exit_codes(zipped(files, AT))} <= {FAILED, UNREADABLE}
+
+
+@pytest.mark.long
 def test_both_correct_the_same_tied_motions(verdict):
     for seed in range(80):
         assert verdict(zipped(tied_motion(seed), AT), seed) != FAILED
@@ -198,11 +265,11 @@ def test_both_refuse_the_same_changes(verdict, is_signed_again):
     assert verdicts[VERIFIED] > (50 if is_signed_again else 0)
 
 
-def export_with(*words):
+def export_with(*words, is_new=False):
     """Returns the first complete random export with these words, and no restore or lost count."""
     method = next((name for name in METHODS if f'"{name}"' in words), "")
     for seed in range(1000):
-        files = random_export(seed, method)
+        files = random_export(seed, method, is_new=is_new)
         text = b"".join(files.values()).decode()
         is_complete = text.count('"basis"') == text.count('"public_key"')
         is_plain = not re.search('backup_at|did not answer|"closed"', text)

@@ -27,6 +27,7 @@ from ballot.office.database import OfficeStore, StoredVote
 from ballot.office.draft.form import DraftForm, QuestionForm
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import freeze
+from ballot.office.steps import Steps
 from ballot.requests import GetOffice, GetProjection
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.results.counts import Counts
@@ -85,6 +86,8 @@ class Client:
 
     async def command(self, command, *, timeout):
         return self._writer(command.key).done(command, self._token)
+
+    send = command
 
     async def check_versions(self, what, *, timeout):
         return None
@@ -200,6 +203,7 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
         client, office = _site()
         patch.setattr(office, "_store", store)
         patch.setattr(office, "watcher", VoteWatcher(store, SITES[0]))
+        patch.setitem(vars(office), "steps", Steps(store, office.elections))
         patch.setattr(office, "boxes", EnteredBoxes())
         board = Board(client, office, writers)
         if created:

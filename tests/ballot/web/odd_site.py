@@ -150,7 +150,7 @@ def odd_site(folder):
             store.save_members(key, members)
         store.set_officer(Officer(ANN, credential_hash(TOKEN)))
         store.set_officer(Officer(BEN, credential_hash("Ben's token")))
-        session = sessions.begin(store, TOKEN, now_ms())  # before the site uses the store
+        session = sessions.begin(store, TOKEN, now_ms())
         office = Office(reader, dict(zip(("CA", "MI"), SITES, strict=True)), store=store)
         with TestClient(application(reader, office=office), base_url="http://127.0.0.1") as client:
             client.cookies.set(office.cookie, session)

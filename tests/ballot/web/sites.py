@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -55,8 +56,8 @@ class StillReader(ClusterReader):
 
 
 @contextmanager
-def running(reader: ClusterReader, sites: Mapping[str, str] = {}) -> Iterator[int]:
-    """Runs the site in a thread. Returns its port."""
+def running(reader: ClusterReader, sites: Mapping[str, str] = {}, **parts: Any) -> Iterator[int]:
+    """Runs the site in a thread, with further `parts` for `application`. Returns its port."""
     from ballot.web.app import application
     from ballot.web.base.server import serving
 
@@ -64,7 +65,7 @@ def running(reader: ClusterReader, sites: Mapping[str, str] = {}) -> Iterator[in
     loop, stop, ready = asyncio.new_event_loop(), asyncio.Event(), threading.Event()
 
     async def run() -> None:
-        site = application(reader, sites=sites)
+        site = application(reader, sites=sites, **parts)
         async with serving(site, listener, on_stop=reader.streams.close):
             ready.set()
             await stop.wait()

@@ -58,6 +58,7 @@ OF_VOTE = {
 OF_SITE = {
     ("GET", "/office"): ANY,
     ("POST", "/office"): ({"title": "Again", "copy": KEY, "members": "1"},),
+    ("POST", "/office/paper"): ANY,
     ("GET", "/office/outbox"): ({}, {"key": KEY}),
     ("GET", "/office/count"): ANY,
     ("POST", "/office/count"): ANY,
@@ -68,6 +69,7 @@ OF_SITE = {
 ONE = "{facility:str}/{id:str}"
 PUBLIC = {
     *("/", "/health", "/secrecy", "/api", "/api/community", "/api/elections", "/api/events"),
+    "/link",
     *(f"/vote/{ONE}{more}" for more in ("", "/look")),
     *(f"/elections/{ONE}{more}" for more in ("", "/frame", "/map")),
     *(f"/api/elections/{ONE}{more}" for more in ("", "/events", "/history", "/map", "/results")),
@@ -181,10 +183,11 @@ def test_no_route_gives_a_vote_to_who_is_not_its_officer(closed, monkeypatch, ca
         monkeypatch.setattr(access, "officer_of", guest)
     before = everything(closed)
     for route, answer in answers(closed, name, OF_VOTE):
-        assert answer.status_code == status, route
+        is_kept = not name and "You are signed out" in answer.text
+        assert answer.status_code == (403 if is_kept else status), route
         assert not SECRETS.search(words(answer.text)), route
     for route, answer in answers(closed, name, OF_SITE):
-        assert answer.status_code in (200, 303), route
+        assert answer.status_code in (200, 303) or (not name and answer.status_code == 403), route
         assert not SECRETS.search(words(answer.text)), route
     assert everything(closed) == before
     assert capsys.readouterr().err == ""
@@ -199,7 +202,7 @@ def test_an_officer_gets_what_the_others_do_not(closed, path):
 def test_nobody_gets_a_vote_while_one_of_its_questions_does_not_answer(closed, monkeypatch):
     monkeypatch.setattr(closed.writers[TREASURER], "silent", True)
     for route, answer in answers(closed, "Ann", OF_VOTE):
-        assert answer.status_code == 503 and "Try again" in answer.text, route
+        assert answer.status_code == 503 and "try again" in answer.text.lower(), route
     before = everything(closed)
     for route, answer in answers(closed, "Ann", OF_SITE):
         assert not SECRETS.search(words(answer.text)), route

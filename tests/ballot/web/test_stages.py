@@ -146,13 +146,17 @@ def test_a_link_opens_a_ballot_only_while_it_can_be_cast(stage: Name) -> None:
 @pytest.mark.parametrize("stage", STATUS)
 def test_members_learn_whether_their_ballot_is_there(stage: Name) -> None:
     *_, there, missing = BALLOT_PAGE[stage]
-    code = new_code(bytes(10))
+
+    def line_after(action: str, present: bytes) -> str:
+        shown = page(stage, present, code=new_code(bytes(10)), action=action)
+        return "".join(re.findall(r'<p class="present" role="status">(.*?)</p>', shown))
+
     for present, text in ((bytes(16), there), (b"", missing)):
-        for action in ("status", "check") if "closed" in page(stage) else ("status",):
-            shown = page(stage, present, code=code, action=action)
-            said = re.search(r'<p class="present" role="status">(.*?)</p>', shown)
-            assert text in (said[1] if said else "")
-            assert bool(text) == bool(said and said[1])
+        assert text in line_after("status", present)
+        assert bool(text) == bool(line_after("status", present))
+    if there == WAS_THERE:  # the member has made new choices on a page from before the close
+        assert line_after("check", bytes(16)).startswith("Your earlier ballot counts.")
+        assert missing in line_after("check", b"")
 
 
 @pytest.mark.parametrize("stage", STATUS)
@@ -177,9 +181,9 @@ def test_the_page_of_an_election_says_when_voting_opens_or_closes() -> None:
     ("fields", "useful"),
     [
         ({}, {"invitation", "reminder", "new link", "link"} | ABOUT_BALLOTS | ABOUT_VOTE),
-        ({"counts_slips": True}, ABOUT_BALLOTS),
-        ({"closed_at": 1}, {"result"} | ABOUT_BALLOTS),
-        ({"closed_at": 1, "ended_at": 2}, {"result"} | ABOUT_BALLOTS),
+        ({"counts_slips": True}, {"link"} | ABOUT_BALLOTS),
+        ({"closed_at": 1}, {"result", "link"} | ABOUT_BALLOTS),
+        ({"closed_at": 1, "ended_at": 2}, {"result", "link"} | ABOUT_BALLOTS),
         ({"closed_at": 1, "ended_at": 2, "is_void": True}, {"void"}),
     ],
 )

@@ -79,7 +79,7 @@ def running(folder: Path, *options: str, **environ: str) -> Iterator[Cluster]:
     Its other files go into the parent of `folder`. Its sites send mails only with `SMTP_URL=...`.
     """
     output, port = folder.with_suffix(".log"), ports_in_a_row(HOST_NODES_AND_SITES)
-    words = [*BALLOT, "cluster", "--dir", folder, "--data-dir", folder.parent / "ram", *options]
+    words = [*BALLOT, "cluster", "--dir", folder, "--list-votes", *options]
     words += ["--run-dir", folder.parent / "runs", "--base-port", str(port)]
     env = os.environ | {"SMTP_URL": "", "MAIL_FROM": "office@club.example"} | environ
     with output.open("w") as file:

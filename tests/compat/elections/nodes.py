@@ -23,4 +23,4 @@ def node(data: Path, tree: Path | str) -> Iterator[None]:
         otp(data, "run", "-d", "--wait", tree)
         yield
     finally:
-        run_otp("stop")
+        run_otp("stop", cwd=data / "files")

@@ -74,6 +74,8 @@ def ask(one: Browser, other: Browser, key: str, path: str, button: str, **given:
         if other.open(f"/office/{key}").has("confirm"):
             return ""
         page = one.press(one.open(f"/office/{key}{path}"), button, **given)
+        if page.has("back"):  # it asks first, such as before it discards a ballot
+            page = one.press(page, button)
         return "" if other.open(f"/office/{key}").has("confirm") else str(page)
 
     caught_up(look)

@@ -61,14 +61,20 @@ def test_elections_continue_from_the_saved_copies(data, expected, mail_server):
 
 
 def test_elections_are_recovered_from_the_journals(data, expected):
-    """Only journals and the record store are left, as after a power failure."""
+    """Only journals and the record store are left, as after a power failure with copies in RAM."""
     shutil.rmtree(data / "cluster" / "copies")
     with running(data / "cluster", "--no-web") as cluster:
-        for key, status in expected["status"].items():
-            check(f"recover {key}", achieve, cluster, {key: status}, "recover", key, "--yes")
+        check_soon("recover all elections", failed_recovery, cluster)
         check_unchanged(cluster, expected)
         if "votes" in expected:
             check_soon("ballots of members", differing_codes, cluster, expected["votes"]["voters"])
+
+
+def failed_recovery(cluster):
+    done = cluster.ballot("recover", "--all", "--yes")
+    if done.returncode == 0:
+        done = cluster.ballot("status")
+    return done.returncode and done
 
 
 def check_unchanged(cluster, expected):

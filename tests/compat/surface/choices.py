@@ -10,8 +10,10 @@ from unittest import mock
 from ballot.election import history, messages
 from otp.alerts.policy import Alert
 from otp.client.control.diff import DiffLine
-from otp.core import cluster, jobs, requests, states
-from otp.core.messages import ReasonKind
+from otp.core import requests
+from otp.core.reason import ReasonKind
+from otp.core.status import states
+from otp.core.views import cluster, jobs
 from otp.telemetry import health
 from otp.telemetry.durable_health import DataState
 from otp.telemetry.log_format import Stream
@@ -37,7 +39,7 @@ def _literals() -> dict[str, object]:
     return {
         "otp ps: status": states.Name,
         "otp ps: type": get_type_hints(requests.ProcessInfo)["type"],
-        "otp events: reason.kind": ReasonKind,
+        "otp events: reason.kind": ReasonKind.__value__,
         "otp logs: stream": Stream,
         "otp jobs: result": jobs.Result,
         "otp status --cluster: verdict": cluster.Verdict,

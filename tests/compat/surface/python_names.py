@@ -9,6 +9,7 @@ from importlib.metadata import entry_points
 
 import otp
 from docs.references.client_api import EVENTS
+from otp.core.record import Record
 from tests.compat.surface import files
 from tests.compat.surface.files import Name, Surface
 from tests.otp.programs import ROOT
@@ -92,6 +93,8 @@ def _class(name: Name, cls: type, public: set[str]) -> Surface:
         found[name]["bases"] = sorted({base.__name__ for base in bases})
     if struct := getattr(cls, "__struct_config__", None):
         found[name] |= {"tag": stable_repr(struct.tag), "frozen": struct.frozen}
+    elif issubclass(cls, Record):
+        found[name] |= {"tag": "None", "frozen": True}
     for member in dir(cls):
         owner = next((base for base in cls.__mro__ if member in vars(base)), object)
         if member.startswith("_") or owner.__module__.split(".")[0] not in ("otp", "ballot"):
@@ -108,6 +111,8 @@ def _class(name: Name, cls: type, public: set[str]) -> Surface:
             found[path] = {"kind": "field"}
         else:
             found[path] = {"kind": "value", "value": stable_repr(value)}
+    if issubclass(cls, Record):
+        found |= {(*name, field): {"kind": "field"} for field in cls.__match_args__}
     return found
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import otp.testing
 from ballot.web.results.counts import NoResult
-from otp.core import jobs
+from otp.core.views import jobs
 from otp.spec import encode
 from otp.telemetry import health
 from tests.ballot.report import results

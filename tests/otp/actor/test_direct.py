@@ -95,7 +95,6 @@ def test_pools_and_keys_take_the_mailroom(start):
 
 @pytest.mark.long
 def test_a_node_without_leases_carries_all_calls(node, monkeypatch):
-    """Up to 0.4.0, the address for leases is as unknown as this one."""
     monkeypatch.setattr("otp.worker.direct.MAILROOM", ":unknown")
     assert does.routes(direct(node)) == {"mailroom"}
 

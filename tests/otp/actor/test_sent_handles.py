@@ -238,10 +238,3 @@ def test_durable_actors_and_request_ids_are_refused():
         pickling.dumps(client.ref(Account, "accounts", key="ann", request_id="1"))
     with raises(TypeError, "send its address"):
         pickling.dumps(account)  # it has no node
-
-
-def test_an_older_version_says_why_it_cannot_load_a_handle(monkeypatch):
-    data = pickling.dumps(otp.Client("mailroom.sock").ref(Shop, "shop"))
-    monkeypatch.delattr(pickling, "load_handle")
-    with raises(TypeError, "too old", "send the address"):
-        pickling.loads(data)

@@ -11,7 +11,7 @@ import contextlib
 import functools
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, NoReturn, TypedDict, TypeVar, assert_type
+from typing import Any, Generic, NoReturn, TypeVar, assert_type
 
 import otp
 import otp.aio
@@ -214,6 +214,7 @@ def blocking(node: otp.Node, client: otp.Client, server: otp.GenServer) -> None:
     assert_type(model.last.wait(["a"]), str)
     assert_type(node.ref(Store[Order], "store").get("a"), Order)
     assert_type(model.plain(1), str)
+    assert_type(node.ref_all(Model, "model").count("a"), Any)
     assert_type(next(model.plain_words()), str)
     model.reset()
     model.reset.cast()
@@ -370,9 +371,22 @@ class Savings(otp.Durable):
         self.otp.later(Savings, "savings", key="bob", after=5).deposit(1)
         self.otp.later(Savings, "savings", key="bob").deposit("1")  # type: ignore[arg-type]
         self.otp.later(Model, "model").count("a")
+        self.otp.later(Model, "model").embed.cast("a")
+        self.otp.later(Model, "model").embed.cast(1)  # type: ignore[arg-type]
+        self.otp.later(Model, "model").embed("a")  # type: ignore[unused-coroutine]
         self.otp.later(Precise, "precise").call(Get(later=False))
         self.otp.later(Precise, "precise").call(1)  # type: ignore[arg-type]
+        self.otp.later(Model, "model", attempts=3, then=self.counted).count("a")
+        self.otp.later(Model, "model", then=self.close)  # type: ignore[arg-type]
+        self.otp.later(Model, "model", then=self.add)  # type: ignore[arg-type]
         return self.cents + cents
+
+    def counted(self, outcome: otp.Outcome[int]) -> None:
+        assert_type(outcome.result, int | None)
+
+    def add(self, cents: int) -> None: ...
+
+    def close(self) -> None: ...
 
 
 async def durable_handles(node: otp.Node, client: otp.AsyncClient) -> None:
@@ -383,27 +397,10 @@ async def durable_handles(node: otp.Node, client: otp.AsyncClient) -> None:
     node.ref(Savings, "savings", key=1)  # type: ignore[arg-type]
 
 
-class StartOptions(TypedDict, total=False):
-    name: str
-
-
-def start_with_a_default_name(tree: otp.Supervisor, options: StartOptions) -> None:
-    """mypy accepts this only while `name` is no parameter. pyright has never accepted it."""
-    if "name" not in options:
-        otp.start(tree, name="shop", **options)  # pyright: ignore
-
-
-async def options_of_start(
-    tree: otp.Supervisor, anys: dict[str, Any], objects: dict[str, object], texts: dict[str, str]
-) -> None:
-    """Editors complete the options of `otp.start`, but checkers reject no value for them."""
+async def options_of_start(tree: otp.Supervisor, anys: dict[str, Any]) -> None:
     assert_type(otp.start(tree, name="shop", heartbeat="5s"), otp.StartedNode)
     otp.start(tree, **anys)
-    otp.start(tree, log="text", environ=None, **objects)
-    otp.start(tree, environ=None, **texts)
-    otp.start(tree, name=None, run_dir=objects["folder"], isolation=texts["isolation"], unknown=1)
     assert_type(functools.partial(otp.start, name="shop")(tree), otp.StartedNode)
-    functools.partial(otp.start, tree, log="text", environ=None, **objects)()
-    await asyncio.to_thread(otp.start, tree, log="text", environ=None, **objects)
-    otp.start(tree, **objects)  # type: ignore[arg-type]
+    await asyncio.to_thread(otp.start, tree, log="text", environ=None, **anys)
+    otp.start(tree, name=1)  # type: ignore[arg-type]
     otp.start("tree.yaml")  # type: ignore[arg-type]

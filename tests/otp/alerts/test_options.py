@@ -1,7 +1,5 @@
 """The option `alerts`, and its secret."""
 
-import pickle
-
 import pytest
 
 import otp
@@ -49,10 +47,3 @@ def test_a_change_needs_a_restart_and_nothing_shows_the_url():
     older = Declared(WireSupervisor("shop"), "", {}, (), {})
     assert option_notes(older, options) == [note]
     assert option_notes(older, otp.NodeOptions()) == []
-
-
-@pytest.mark.parametrize("cluster", [None, {"records_file": "records"}])
-def test_older_versions_can_unpickle_options_without_alerts(cluster):
-    options = otp.NodeOptions(cluster=cluster)
-    assert b"alerts" not in pickle.dumps(options)
-    assert pickle.loads(pickle.dumps(options)) == options

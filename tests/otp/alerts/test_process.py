@@ -305,7 +305,7 @@ def test_the_alert_about_a_crash_names_the_exception(
     (mails.folder / "sitecustomize.py").write_text(
         "import sys\n"
         "if 'otp.node.launch' in sys.orig_argv:\n"
-        "    from otp.supervisor.strategy import SupervisorMachine\n"
+        "    from otp.supervisor.machine import SupervisorMachine\n"
         "    SupervisorMachine._handle_exit = lambda *args: 1 / 0\n"
     )
     monkeypatch.setenv("PYTHONPATH", str(mails.folder), prepend=os.pathsep)

@@ -14,7 +14,7 @@ import pytest
 import otp
 from otp.bench.benchmark import NOT_REACHED, Benchmark
 from otp.bench.private_node import kill_survivors
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.system.linux import identity
 from otp.testing import Start, bench, eventually
 from tests.otp.bench.test_plan import Account

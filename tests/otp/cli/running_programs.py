@@ -10,7 +10,7 @@ import yaml
 
 import otp
 from otp.client.control.updates import new_update
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.requests import ListUpdates
 from otp.testing import eventually
 from tests.support.ports import free_ports
@@ -18,14 +18,18 @@ from tests.support.ports import free_ports
 PROGRAM = """
 [ -n "$KEY" ] || KEY=none
 log() { echo "$1 $$ $KEY $(basename "$(pwd -P)")" >> "$HERE/$NAME.log"; }
-leave() { log told; while [ -e "$HERE/job" ]; do sleep 0.02; done; log exits; exit 0; }
+leave() { log told; while [ -e "$HERE/job" ]; do sleep 0.02; done; log exits; end; }
+end() { kill -9 $! 2> /dev/null; exit 0; }
 trap leave TERM
 trap 'log reloads; [ -e "$HERE/broken" ] && exit 2' HUP
 [ "$KEY" = bad ] || [ -e broken ] && exit 1
 log runs
 while :; do sleep 1000 & wait; done
 """
-"""It finishes its job for as long as the file `job` exists."""
+"""It finishes its job for as long as the file `job` exists.
+
+It kills its `sleep`, which would miss the group's SIGTERM if it had only just been forked.
+"""
 LONG_TRIAL = {"stable_for": "10m"}
 """Ends only with an exit or a stop, however busy the machine is."""
 
@@ -102,6 +106,7 @@ def node():
 @pytest.fixture
 def site(node, otp_main, project, monkeypatch):
     monkeypatch.setenv(RUNS_DIR, os.path.dirname(node.run_dir))
+    monkeypatch.setenv("OTP_NODE", "local")  # it was started in another folder
     # A `LONG_TRIAL` is meant for the node. The commands that build a tree must not sit it out.
     monkeypatch.setattr("otp.client.control.start_check.stable_seconds", lambda *arguments: 0)
     site = Site(node, project, otp_main)

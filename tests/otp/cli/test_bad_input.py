@@ -61,7 +61,7 @@ def test_a_wrong_file(
             "there is no file pool; to run a single child, use --only counter,p",
         ),
         ("run --watch", 2, "otp run: no child has `watch`; add patterns"),
-        ("exec counter", 2, "otp exec: the following arguments are required: COMMAND"),
+        ("exec", 2, "otp exec: the following arguments are required: PATH"),
         ("exec countr -- true", 2, "the tree has no child 'countr'; did you mean 'counter'?"),
         (
             "exec pool -- true",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from otp.cli.command import signal_number
 from otp.client.control import lifecycle
 from otp.client.control.lifecycle import unstable
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.requests import Declared, GetDeclared, ProcessInfo, Subscribe
 from otp.core.tree import WireSupervisor
 

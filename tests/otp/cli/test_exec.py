@@ -76,3 +76,63 @@ def test_the_user_of_the_child(app: Path) -> None:
 @pytest.mark.parametrize(("command", "code"), [("no-such-program", 127), ("./web.env", 126)])
 def test_a_command_that_cannot_run(app: Path, command: str, code: int) -> None:
     is_one_line(run_otp("exec", "plain", command, cwd=app), code, f"cannot run {command!r}")
+
+
+# ---------------------------------------------------------------- without a command
+
+OWN = """\
+id: root
+children:
+  - {id: job, command: [sh, -c, 'echo $A $(cat); exit 7'], env: {A: "a{replica}"}, replicas: 2}
+  - {id: fd, command: [sh, -c, 'test -S /dev/fd/{socket}'], socket: fd.sock}
+  - {id: systemd, command: [sh, -c, 'test -S /dev/fd/3 -a $LISTEN_PID = $$'], socket: web.sock}
+  - {id: worker, start: "tempfile:gettempdir"}
+  - {id: only, singleton: true, children: [{id: one, command: ["true"]}]}
+"""
+
+
+@pytest.fixture
+def own(home: Path, tmp_path: Path) -> Path:
+    write(tmp_path, supervisors_yaml=OWN)
+    return tmp_path
+
+
+def test_without_a_command_it_prints_and_runs_that_of_the_child(own: Path) -> None:
+    done = run_otp("exec", "job/1", cwd=own, input="typed\n")
+
+    assert done.stderr == "+ sh -c 'echo $A $(cat); exit 7'\n"
+    assert (done.returncode, done.stdout) == (7, "a1 typed\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", ["fd", "systemd"])
+def test_the_program_gets_its_socket_again_and_again(own: Path, path: str) -> None:
+    for _ in range(2):
+        assert run_otp("exec", path, cwd=own).returncode == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("path", "why"), [("worker", "Python worker"), ("only/one", "singleton")])
+def test_some_children_run_only_in_a_node(own: Path, path: str, why: str) -> None:
+    done = run_otp("exec", path, cwd=own)
+
+    assert done.returncode == 1
+    assert f"{path} is a {why}" in done.stderr
+
+
+@pytest.mark.long
+def test_a_running_program_is_refused_until_it_is_stopped(
+    home: Path, otp_start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    web = otp.ChildSpec("web", command=["sh", "-c", 'test -n "$COLORTERM" || exec sleep 300'])
+    monkeypatch.delenv("COLORTERM", raising=False)
+    node = otp_start(otp.Supervisor("root", children=[web]))
+    words = ("exec", "web", "--run-dir", node.run_dir)
+
+    refused = run_otp(*words)
+    assert refused.returncode == 1
+    assert f"use `otp stop web --run-dir {node.run_dir}` first" in refused.stderr
+
+    node.terminate_child("/", "web")
+    monkeypatch.setenv("COLORTERM", "1")
+    assert run_otp(*words).returncode == 0

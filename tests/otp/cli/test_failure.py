@@ -3,6 +3,7 @@
 import argparse
 import io
 import sys
+import unicodedata
 from types import SimpleNamespace
 
 from hypothesis import given
@@ -26,7 +27,7 @@ def test_an_error_that_adds_to_another_keeps_the_order_of_the_text():
     assert outer.advice == ("see `otp logs`",)
 
 
-def test_the_text_of_an_older_node_is_not_divided(capsys):
+def test_a_problem_without_parts_is_not_divided(capsys):
     problem = "web did not start; everything runs a again"
     update = UpdateInfo("1", (), "failed", problem=problem)
     arguments = argparse.Namespace(
@@ -62,7 +63,8 @@ def test_an_excerpt_is_short_and_cannot_control_the_terminal(output, rows_max, c
     shown = failure.excerpt(output, rows_max, columns)
 
     assert 1 <= len(shown) <= rows_max
-    assert all(line.isprintable() for line in shown)
+    for char in set("".join(shown)) - set("\u00ad\u200c\u200d"):
+        assert char.isprintable() or unicodedata.category(char) == "Zs"
 
 
 def test_a_command_works_with_a_stream_that_can_only_write(monkeypatch, tmp_path):

@@ -15,8 +15,8 @@ import psutil
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.core.requests import NodeInfo
 from otp.testing import Start, eventually
 from tests.otp import programs
@@ -25,7 +25,8 @@ from tests.support.shared_node import Grow, SharedNode
 
 
 @pytest.fixture
-def node(otp_start: Start) -> otp.Node:
+def node(otp_start: Start, monkeypatch: pytest.MonkeyPatch) -> otp.Node:
+    monkeypatch.setenv("OTP_NODE", "n")  # the commands run in another folder
     pool = otp.Supervisor("pool", max_restarts=10, children=[otp.ChildSpec("w1", Idle)])
     tree = otp.Supervisor("root", children=[otp.ChildSpec("a", Idle), pool])
     return otp_start(tree, name="n")
@@ -117,6 +118,7 @@ def logged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str
 def folder(otp_main: Command, logged: tuple[Path, str], monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the log files lie. The `otp` command finds their node."""
     monkeypatch.setenv(RUNS_DIR, logged[1])
+    monkeypatch.setenv("OTP_NODE", "a")  # it was started in another folder
     return logged[0]
 
 

@@ -68,7 +68,7 @@ def test_several_nodes(
         otp_start(programs.tree(), name=name, log="none")
     for command, arguments in ASKING.items():
         done = otp_main(command, *arguments)
-        is_one_line(done, 1, f"otp {command}: 2 nodes are running; choose one with --name: a, b")
+        is_one_line(done, 1, f"otp {command}: 2 nodes are running in this folder", "--name: a, b")
     for command in ("ps", "tree", "events"):
         assert otp_main(command, "--name", "b").returncode == 0
     is_one_line(otp_main("ps", "--name", "c"), 1, "no node 'c' is running; running: a, b")

@@ -57,5 +57,5 @@ def test_only_supervisors_of_watched_programs_wait() -> None:
     assert watched(tree) == {"shop/pool/w1": ("/b",)}
 
 
-def test_a_node_of_an_earlier_version_has_no_options() -> None:
+def test_a_node_without_run_options_changes_no_tree() -> None:
     assert RunOptions.of({}).applied_to(TREE) is TREE

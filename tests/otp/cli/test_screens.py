@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -123,6 +124,27 @@ def test_notes_come_last_on_a_terminal_and_first_in_a_pipe(shop):
 
 
 @pytest.mark.long
+def test_only_a_folder_that_ran_before_is_advised_to_skip_its_failed_migration(shop):
+    migrate = "{id: migrate, command: [sh, migrate.sh], cwd: current, ready: exit}"
+    shop.releases(SERVES, SERVES, migrate)
+    shop.write("releases/a/migrate.sh", "test ! -e ../../b2 || { echo no revision b2; exit 1; }")
+    shop.write("releases/b/migrate.sh", "exit 1")
+    shop.start()
+    assert "to go back" not in shop.piped("deploy", "releases/b").stderr
+    shop.write("releases/b/migrate.sh", "touch ../../b2")
+    assert shop.piped("deploy", "releases/b").returncode == 0
+
+    code, lines = shop.screen("deploy", "releases/a")
+
+    assert code == 1
+    assert len(lines) < 24
+    assert not too_wide([line for line in lines if str(shop.folder) not in line], 80)
+    words = ("deploy", "--no-migrate", str(shop.folder / "releases/a"))
+    assert f"otp {' '.join(words)}" in "\n".join(lines)
+    assert shop.piped(*words).returncode == 0
+
+
+@pytest.mark.long
 def test_a_failed_rollback(shop):
     shop.releases(f"cat ../../old.key || exit 1\n{SERVES}", SERVES)
     shop.write("old.key", "")
@@ -202,6 +224,7 @@ def test_a_wait_that_times_out_does_not_advise_a_second_node(shop):
     assert code == 1
     assert sum("ModuleNotFoundError" in line for line in lines) == 1
     assert "state: the node keeps running, and keeps trying" in lines
+    assert any(line.startswith("warning: shop/web has failed") for line in lines)
     assert not any("otp run -d" in line for line in lines)
 
 
@@ -217,6 +240,19 @@ def test_a_restarted_group_explains_its_children_and_names_the_node(shop):
     assert code == 1
     assert "  │ ModuleNotFoundError: No module named 'requests'" in lines
     assert "next:  fix the cause, then use `otp restart shop/app/web --name shop`" in lines
+
+
+@pytest.mark.long
+def test_a_restart_that_fails_like_a_deploy_is_not_called_a_deploy(shop):
+    shop.releases(SERVES, SERVES + "# new\n")
+    shop.tree(WEB + ", cwd: current, check: ['false']}", options=RELEASES)
+    shop.start()
+    assert shop.piped("deploy", "releases/b").returncode == 1
+    assert shop.piped("restart", "web").returncode == 1
+
+    _, lines = shop.screen("status")
+
+    assert sorted(re.findall(r"the (\w+) failed \w+ ago", " ".join(lines))) == ["deploy", "update"]
 
 
 @pytest.mark.long
@@ -267,3 +303,72 @@ def test_a_child_with_the_id_of_the_root(shop):
     restarted = shop.piped("restart", "shop")
     assert "shop/db: started" in restarted.stdout
     assert "`otp restart shop/shop`" in restarted.stderr
+
+
+@pytest.mark.long
+def test_a_start_that_times_out_lets_its_migration_finish(shop):
+    shop.write("migrate.sh", "until test -e go; do sleep 0.05; done")
+    shop.write("web.sh", SERVES)
+    shop.tree("{id: migrate, command: [sh, migrate.sh], ready: exit}", WEB + "}")
+
+    code, lines = shop.screen("run", "-d", "--timeout", "1")
+    shop.write("go", "")
+
+    assert code == 1
+    assert "state: the node keeps starting" in lines
+    assert any("`otp logs -f" in line for line in lines)
+    shop.wait_for("all is well")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
+def test_only_ctrl_c_ends_the_migration_of_a_start(shop, number):
+    shop.write("migrate.sh", "touch begun; until test -e go; do sleep 0.05; done")
+    shop.write("web.sh", SERVES)
+    shop.tree("{id: migrate, command: [sh, migrate.sh], ready: exit}", WEB + "}")
+
+    words = [sys.executable, "-m", "otp", "run", "-d"]
+    with subprocess.Popen(words, cwd=shop.folder, env=environ()) as command:
+        eventually((shop.folder / "begun").exists, within=SECONDS_MAX)
+        command.send_signal(number)
+    shop.write("go", "")
+
+    if number == signal.SIGKILL:
+        shop.wait_for("all is well")
+    else:
+        assert "no node" in shop.piped("ps").stderr
+
+
+@pytest.mark.long
+def test_a_restart_after_an_edit_names_the_reload(shop):
+    shop.write("web.sh", SERVES)
+    shop.tree(WEB + "}")
+    shop.start()
+    shop.write("web.sh", TRACEBACK)
+    shop.tree(WEB + ", env: {FIXED: '1'}}")
+
+    code, lines = shop.screen("restart", "web")
+
+    assert code == 1
+    assert lines[0].startswith("otp restart: supervisors.yaml has changed")
+    assert [line for line in lines if line.startswith("next:")] == [
+        "next:  this start has used the old tree; apply your edit with `otp reload`"
+    ]
+
+
+@pytest.mark.long
+def test_a_wait_for_a_job_reports_its_failure(shop):
+    shop.write("job.sh", "echo disk full; exit 7")
+    shop.tree("""{id: "o'job", command: [sh, job.sh], schedule: '0 3 1 1 *'}""")
+    shop.start()
+
+    code, lines = shop.screen("start", "o'job", "--wait")
+    shop.write("job.sh", "exit 0")
+    repeated = shop.piped("start", "o'job", "--wait")
+
+    assert code == 1
+    assert "error: shop/o'job has failed (crash: exit code 7)" in lines
+    assert "  │ disk full" in lines
+    assert "more:  `otp logs 'shop/o'\\''job'`" in lines
+    assert repeated.returncode == 0
+    assert repeated.stdout.endswith("shop/o'job: finished\n")

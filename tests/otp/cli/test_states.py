@@ -15,7 +15,7 @@ import pytest
 
 import otp
 from otp.client.control.view import state_text
-from otp.core.states import STATES, Name, is_down
+from otp.core.status.states import STATES, Name, is_down
 from otp.testing import Start, eventually
 from tests.otp.programs import SECONDS_MAX, Command
 from tests.support.gate import Gate

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from otp.client.run_dir import running
+from otp.client.nodes.run_dir import running
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, run_otp, write
 

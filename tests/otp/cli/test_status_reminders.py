@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 import otp
 from otp.client.control import notes
+from otp.client.nodes.run_dir import running
 from otp.client.projects.origin import Origin
-from otp.client.run_dir import running
 from otp.core.requests import Declared, ProcessInfo
 from otp.core.tree import WireSupervisor
 from tests.otp.programs import run_otp, write
+from tests.support.versions import NEXT_VERSION
 
 WELL = "all is well"
 SLEEP = "command: [sleep, '600']"
@@ -198,6 +199,6 @@ def test_a_newer_command_notes_the_version_of_the_node(project, noted, monkeypat
     write(project, supervisors_yaml=f"{{id: shop, children: [{{id: a, {SLEEP}}}]}}", shop_py=app)
     succeed(project, "run", "-d", source)
     assert noted() == []
-    monkeypatch.setattr(notes, "OTP_VERSION", "99.0.0")
+    monkeypatch.setattr(notes, "OTP_VERSION", NEXT_VERSION)
     (note,) = noted()
-    assert otp.__version__ in note and "99.0.0" in note
+    assert otp.__version__ in note and NEXT_VERSION in note

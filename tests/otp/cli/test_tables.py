@@ -19,9 +19,9 @@ from otp.cli.durable.child import table
 from otp.cli.tables import Layout, fit
 from otp.client.control import view
 from otp.cluster import status
-from otp.core.jobs import JobInfo, JobsView
 from otp.core.requests import GetJobs, ProcessInfo
 from otp.core.system.terminal import width_of
+from otp.core.views.jobs import JobInfo, JobsView
 from tests.support.terminal import terminal
 
 NOW = 1_000_000.0

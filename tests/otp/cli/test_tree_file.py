@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.client.run_dir import running
+from otp.client.nodes.run_dir import running
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, Command, is_one_line, run_otp, write
 
@@ -65,7 +65,7 @@ def test_a_project_has_its_own_node_and_reloads_keep_only(
     assert otp_main("diff").returncode == 0
     tree_in(tmp_path / "blog", "web")
     for command in ("stop", "reload"):
-        is_one_line(otp_main(command), 1, "no node is running for", "--name my-shop")
+        is_one_line(otp_main(command), 1, "no node is running for", "--name: my-shop")
     os.chdir(tree_in(shop, "web", "mail", "new") / "src")
     assert otp_main("start", "mail").returncode == otp_main("reload").returncode == 0
     assert [*rows(otp_main).values()] == ["running", "running", "running", "inactive"]
@@ -114,13 +114,15 @@ def test_a_file_from_another_folder_removes_no_child_without_a_name(
     first = tree_in(tmp_path / "1", "db", "web, replicas: 2")
     assert run_otp("run", "-d", "supervisors.yaml", cwd=first).stdout.startswith("local ")
     tree_in(tmp_path / "2", "db", "web, replicas: 1")
-    done = otp_main("reload", "supervisors.yaml")
-    assert done.returncode == 0 and f"node local was started from {first}, but" in done.stderr
     tree_in(tmp_path / "3-blog", "web, replicas: 1")
-    assert otp_main("diff", "supervisors.yaml").returncode == 3
-    is_one_line(otp_main("reload", "supervisors.yaml"), 1, "remove root/db; ", "--name local")
+    os.chdir(first)
+    done = otp_main("reload", "../2/supervisors.yaml")
+    assert done.returncode == 0 and f"node local was started from {first}, but" in done.stderr
+    blog = "../3-blog/supervisors.yaml"
+    assert otp_main("diff", blog).returncode == 3
+    is_one_line(otp_main("reload", blog), 1, "remove root/db; ", "--name local")
     assert rows(otp_main)["root/db"] == "running"
-    done = otp_main("reload", "supervisors.yaml", "--name", "local")
+    done = otp_main("reload", blog, "--name", "local")
     assert (done.returncode, done.stderr) == (0, "")
 
 
@@ -147,8 +149,9 @@ def test_the_next_release_may_remove_a_child(otp_main: Command, tmp_path: Path) 
     run_otp("run", "-d", "supervisors.yaml", cwd=tree_in(tmp_path / "v1.9", "web", "legacy"))
     file = tree_in(tmp_path / "v2.0", "web") / "supervisors.yaml"
     write(file.parent, blog_yaml=file.read_text().replace("id: root", "id: blog"))
-    is_one_line(otp_main("reload", "blog.yaml"), 2, "the new tree's root is 'blog'")
-    assert otp_main("reload", file.name).returncode == 0
+    os.chdir(tmp_path / "v1.9")
+    is_one_line(otp_main("reload", "../v2.0/blog.yaml"), 2, "the new tree's root is 'blog'")
+    assert otp_main("reload", str(file)).returncode == 0
     assert [*rows(otp_main)] == ["local", "root/web"]
 
 
@@ -175,7 +178,7 @@ def test_a_reload_finds_a_node_whose_name_needs_a_variable(
     assert run_otp("run", "-d", "supervisors.yaml", cwd=tmp_path / "shop").returncode == 0
     monkeypatch.delenv("SHOP_NODE")
     write_tree("blog", "web", "other")
-    is_one_line(otp_main("reload", "supervisors.yaml"), 1, "variable that is not set", "--name")
+    is_one_line(otp_main("reload", "supervisors.yaml"), 1, "no node is running for", "--name")
     write_tree("shop", "web", "more")
     assert otp_main("reload", "supervisors.yaml").returncode == 0
     assert rows(otp_main)["root/more"] == "running"

@@ -15,9 +15,8 @@ import pytest
 
 import otp
 from otp.client.control.updates import describe
-from otp.client.control_connection import ControlConnection
-from otp.core.requests import GetDeclared, Reload, UpdateInfo
-from otp.spec.diff import digest
+from otp.client.nodes.control_connection import ControlConnection
+from otp.core.requests import GetDeclared, UpdateInfo
 from otp.testing import eventually
 from tests.otp import programs
 from tests.otp.cli.running_programs import (
@@ -246,15 +245,6 @@ def test_a_stop_cancels_a_restart_that_waits_for_the_exit(site):
     site.end_jobs()
     eventually(lambda: site.row("worker").status == "stopped")
     assert len(site.log("worker", "runs")) == len(site.log("worker", "told")) == 1
-
-
-def test_an_older_command_reloads_only_if_it_knows_all_fields(site):
-    site.start(site.child("worker"))
-    tree = site.node.control.ask(GetDeclared()).tree
-    empty = otp.spec.encode.tree(otp.Supervisor("shop"))
-    assert "older than the node" in site.node.control.ask(Reload(empty, b"other fields")).problem
-    result = site.node.control.ask(Reload(empty, digest(tree)))
-    assert (result.done, result.problem) == (result.changes, "") and site.log("worker", "exits")
 
 
 def test_the_line_of_a_running_update():
@@ -493,6 +483,27 @@ def test_nothing_outlives_a_node_that_is_killed_during_a_trial(
     assert_gone(pids)
     eventually(lambda: not is_open(address))
     shutil.rmtree(site.node.run_dir, ignore_errors=True)
+
+
+# ---------------------------------------------------------------- many programs
+
+
+@pytest.mark.long
+def test_a_large_reload_overlaps_its_trials_and_undoes_them_at_a_failure(site):
+    def children(version):
+        made = [{"id": f"p{n}", "command": ["sleep", "600"], "env": version} for n in range(20)]
+        made[1]["update"] = {"stable_for": "10m" if version else 0}
+        made[2]["command"] = ["sh", "-c", 'test -z "$NEW" && exec sleep 600']
+        made[2]["update"] = {"stable_for": "10m" if version else 0}
+        return made
+
+    site.write(*children({}))
+    assert site.otp("reload", "tree.yaml").returncode == 0
+    site.write(*children({"NEW": "1"}))
+
+    fails(site.otp("reload", "tree.yaml"), "1 other trial was undone; 1 of 20 changes applied")
+    assert site.row("p1").status == "running"
+    assert "19 to restart" in site.otp("diff", "tree.yaml").stdout
 
 
 # ---------------------------------------------------------------- reload_signal

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -110,7 +111,7 @@ def test_uptime_has_two_units(seconds: float, shown: str) -> None:
 def test_text_of_unknown_origin_cannot_harm_a_terminal(text: str) -> None:
     line = one_line(text)
     assert len(line) <= TEXT_CHARS_MAX
-    assert line.isprintable()
+    assert re.sub("[\u00ad\u200c\u200d]", "", line).isprintable()
 
 
 def test_a_long_text_is_cut_where_a_bound_is_given() -> None:
@@ -146,9 +147,13 @@ def process(id: str, state: str, last_exit: str = "", **more: Any) -> ProcessInf
 def test_crash_loops_come_before_children_that_are_down_and_others_are_no_failure() -> None:
     rows = [
         process("down", "undefined", "crash: exit code 1"),
-        process("loop", "restarting", "crash: exit code 1", restarts=3, next_start=NOW + 1),
-        process("worse", "running", "crash: exit code 1", restarts=9, started=NOW - 1),
-        process("recovered", "running", "crash: exit code 1", restarts=9, started=NOW - 600),
+        process(
+            "loop", "restarting", "crash: exit code 1", restarts=3, crashes=3, next_start=NOW + 1
+        ),
+        process("worse", "running", "crash: exit code 1", restarts=9, crashes=9, started=NOW - 1),
+        process(
+            "recovered", "running", "crash: exit code 1", restarts=9, crashes=9, started=NOW - 600
+        ),
         process("killed once", "running", "killed", restarts=1, started=NOW - 1),
         process("sibling", "running", "shutdown", restarts=9, started=NOW - 1),
         process("finished", "undefined", "normal"),

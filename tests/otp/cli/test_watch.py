@@ -15,7 +15,7 @@ import pytest
 
 from otp.cli.watch import DELAY_SECONDS_MAX, Changes, Version, scan, should_restart
 from otp.core.requests import ProcessInfo
-from otp.core.states import STATES
+from otp.core.status.states import STATES
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, Command, run_otp, write
 from tests.system.help import assert_gone

@@ -383,7 +383,7 @@ def test_what_follows_a_lone_call_is_written_in_order_and_the_loop_comes_to_rest
         messages = [client.call("1", 0, timeout=SECONDS_MAX)]
         messages += [client.cast(str(n), "x" * 100_000) for n in range(2, 8)]
         tasks = [asyncio.create_task(message) for message in messages]
-        frames, arrived, readable = FrameSocket(mailroom), [], asyncio.Event()
+        frames, arrived, readable = FrameSocket(mailroom, large=True), [], asyncio.Event()
         loop.add_reader(mailroom, readable.set)
         while len(arrived) < 8:
             await readable.wait()

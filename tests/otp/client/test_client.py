@@ -18,7 +18,7 @@ import pytest
 import otp
 from otp.client import client as client_module
 from otp.client.client import Client
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.core import codec
 from otp.core.codec import decode_envelope, dump_reply, encode, to_failure
 from otp.core.errors import CallTimeout, Disconnected, NotRunning, Overloaded, ServerDown
@@ -72,7 +72,7 @@ class FakeMailroom:
                 return
             self.accepted.append(sock)
             if self.hello:
-                thread = threading.Thread(target=self._serve, args=(FrameSocket(sock),))
+                thread = threading.Thread(target=self._serve, args=(FrameSocket(sock, large=True),))
                 self._threads.append(thread)
                 thread.start()
 
@@ -330,12 +330,12 @@ def test_sending_times_out_if_the_mailroom_does_not_read(
     monkeypatch.setattr(client_module, "SEND_SECONDS_MAX", 0.05)
     large = Say("x" * 4_000_000)
     client.cast("counter", Say("the last that it reads"))
+    client._local.channel.frames._sends_any_files = False  # a file would not fill the socket
     try:
         eventually(lambda: len(mailroom.received) == 1)
         with pytest.raises(Overloaded, match=r"cast Say to counter.*has read nothing for 0.05 s"):
             client.cast("counter", large)
         client.cast("counter", Say("on a new connection"))
-        # It takes no large messages, and would hang up if it read both frames at once.
         eventually(lambda: len(mailroom.received) == 2)
         with pytest.raises(CallTimeout):
             client.call("counter", ["x" * 8_000_000], timeout=0.05)

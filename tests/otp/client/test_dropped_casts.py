@@ -9,7 +9,7 @@ import pytest
 import otp
 import otp.aio
 from otp.core.codec import PICKLE_DROPPED
-from otp.core.handler_warnings import ANNOTATE
+from otp.core.encoding.handler_warnings import ANNOTATE
 from otp.core.reports import MessagesDropped
 from tests.otp.client.receivers import (
     ROW,

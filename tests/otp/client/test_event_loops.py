@@ -13,7 +13,7 @@ import pytest
 
 import otp
 import otp.aio
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from tests.otp.counters import Add, Counter
 from tests.support.forks import forks_with_threads
 from tests.support.shared_node import Grow

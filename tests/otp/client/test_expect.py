@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
-from otp.client.expect import Expected, ExpectedNone, Wanted
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.expect import Expected, ExpectedNone, Wanted
 from otp.core.reports import Report
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from otp.client.lost_nodes import require_none_lost
+from otp.client.nodes.lost_nodes import require_none_lost
 
 pytestmark = pytest.mark.long
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from otp.client import run_dir
+from otp.client.finding import find_run_dir
+from otp.client.nodes import run_dir
 from otp.client.projects import project
 from otp.core.errors import OtpError
 from otp.core.node_files import run_marker
@@ -42,6 +43,10 @@ def runs(folder: str) -> bool:
 
 def node(name: str, file: str = "", *, is_project: bool = False) -> str:
     return run_dir.make_run_dir(NodeOptions(name=name), file=file, is_project=is_project)
+
+
+def changed(file: str = "") -> str:
+    return find_run_dir(None, file, "change")
 
 
 def test_the_nearest_file_counts(enter: Enter, tmp_path: Path) -> None:
@@ -82,38 +87,23 @@ def test_each_folder_gives_a_valid_name(home: Path, folder: str, name: str) -> N
 def test_folders_with_one_name_have_different_nodes(enter: Enter) -> None:
     first = node("app", enter("a/app"), is_project=True)
     file = enter("b/app")
-    with raises(OtpError, "no node", "/b/app", "--name app"):
-        project.choose_unnamed()
+    with raises(OtpError, "no node", "--name: app (from ", "/a/app"):
+        changed()
     assert project.name_for(file).startswith("app-")
     assert project.name_for(enter("local")).startswith("local-")
     second = node(project.name_for(file), enter("b/app"), is_project=True)
-    assert project.choose_unnamed().run_dir == second
-    assert project.choose_unnamed("../../a/app/supervisors.yaml").run_dir == first
-
-
-def test_the_only_node_counts_as_long_as_no_other_project_owns_it(
-    enter: Enter, tmp_path: Path
-) -> None:
-    by_file = node("local", enter("a"))
-    enter("b")
-    assert project.choose_unnamed().run_dir == by_file
-    of_project = node("c", enter("c"), is_project=True)
-    enter("b")
-    with pytest.raises(OtpError, match="2 nodes are running"):
-        project.choose_unnamed()
-    run_marker.remove(by_file)
-    os.chdir(tmp_path)
-    assert project.choose_unnamed().run_dir == of_project
+    assert changed() == second
+    assert changed("../../a/app/supervisors.yaml") == first
 
 
 def test_a_project_keeps_its_node_without_the_file_and_after_an_exit(enter: Enter) -> None:
     node("other")
     own = node("a", file := enter("a"), is_project=True)
     os.unlink(file)
-    assert project.choose_unnamed().run_dir == own
+    assert changed() == own
     enter("a")
     run_marker.record_exit(own, "it gave up", [])
-    assert project.choose_unnamed().run_dir == own
+    assert changed() == own
 
 
 def test_one_file_does_not_run_twice_by_mistake(enter: Enter) -> None:
@@ -123,7 +113,7 @@ def test_one_file_does_not_run_twice_by_mistake(enter: Enter) -> None:
         project.require_not_running(file, is_project=True)
     node("second", file, is_project=True)
     with raises(OtpError, "2 nodes", "--name", "local, second"):
-        project.choose_unnamed()
+        changed()
 
 
 def test_a_link_in_the_path_of_the_shell_is_kept(

@@ -13,8 +13,9 @@ import pytest
 
 import otp
 from otp import OtpError
-from otp.client import async_client, client, run_dir
-from otp.client.run_dir import EXITED_MAX, RUNS_DIR, make_run_dir, runs_home, runs_homes
+from otp.client import async_client, client
+from otp.client.nodes import run_dir
+from otp.client.nodes.run_dir import EXITED_MAX, RUNS_DIR, make_run_dir, runs_home, runs_homes
 from otp.core.network import transport
 from otp.core.node_files import run_marker
 from otp.core.node_files.run_marker import Marker
@@ -286,8 +287,8 @@ def test_a_killed_node_does_not_keep_its_name(home: Path, same_program: bool) ->
     [
         {"otp.core.system.linux._boot_id": lambda: ""},
         {
-            "otp.client.run_dir.identity": lambda pid: "",
-            "otp.client.run_dir.identity_scope": lambda: "container",
+            "otp.client.nodes.run_dir.identity": lambda pid: "",
+            "otp.client.nodes.run_dir.identity_scope": lambda: "container",
         },
     ],
     ids=["without /proc/sys", "in a container"],

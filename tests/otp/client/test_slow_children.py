@@ -11,7 +11,8 @@ import pytest
 
 import otp
 import otp.aio
-from otp.client import aio, control_connection
+from otp.client import aio
+from otp.client.nodes import control_connection
 
 pytestmark = pytest.mark.long
 

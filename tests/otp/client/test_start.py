@@ -20,7 +20,7 @@ import pytest
 import otp
 from otp.client import start
 from otp.client.client import Channel
-from otp.client.run_dir import RUNS_DIR, make_run_dir, runs_home
+from otp.client.nodes.run_dir import RUNS_DIR, make_run_dir, runs_home
 from otp.core.codec import encode
 from otp.core.imports.importer import USER_PYTHONPATH, with_python_path
 from otp.core.network.transport import with_length

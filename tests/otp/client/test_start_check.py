@@ -9,7 +9,7 @@ import pytest
 import otp
 from otp.client.control import lifecycle
 from otp.client.control.start_check import NotUp, Trials, without_predecessors
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.messages import NORMAL, RECYCLED, SHUTDOWN, Reason
 from otp.core.reports import ChildExited, ChildStarted
 from otp.core.system.descriptors import is_readable

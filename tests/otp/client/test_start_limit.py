@@ -1,10 +1,13 @@
 """How long `otp.start` waits for its tree."""
 
 import math
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 import otp
+from otp.client import start
 from otp.client.starting import start_limit
 from otp.spec import encode
 
@@ -40,3 +43,15 @@ def test_the_error_names_the_child_and_the_field(otp_start):
         node.control.ask(otp.RestartChild("slow"), to="/", timeout=0.05)
     text = start_limit.timeout_text(node.run_dir, 120, is_from_flag=False)
     assert "r/slow" in text and "`ready` timeout" in text
+
+
+def test_the_limit_of_a_program_begins_after_its_migration(monkeypatch):
+    clock = iter(range(0, 10**6, 30))
+    monkeypatch.setattr(start, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    monkeypatch.setattr(start_limit, "is_any_running", Mock(side_effect=[True] * 20 + [False] * 9))
+    migrate = otp.ChildSpec("migrate", command=["true"], ready="exit")
+    config = SimpleNamespace(root=encode.tree(otp.Supervisor("r", [migrate])), run_dir="")
+    lifeline = Mock(receive=Mock(return_value=None))
+
+    assert start._receive_after_migrations(config, lifeline, 120) is None
+    assert lifeline.receive.call_count > 20

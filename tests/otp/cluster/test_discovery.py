@@ -1,7 +1,5 @@
 """Which nodes may share a board with `discover`, and which of them a node dials."""
 
-import pickle
-
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -12,9 +10,9 @@ from otp.cluster.board import Board, Claim, Member
 from otp.cluster.discovery import Discovery
 from otp.cluster.reach import Reach
 from otp.cluster.rule import Refused, Rule
-from otp.core.cluster import ClusterView, NodeReport
 from otp.core.reports import PeerDown, PeerUp
 from otp.core.tree import WireChild
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.node.connected_nodes import ConnectedNodes
 from otp.telemetry import exporter
 
@@ -163,6 +161,4 @@ def test_without_discover_other_versions_see_no_new_field():
     cluster = otp.ClusterOptions(records_file="r")
     text = fixed_options(otp.NodeOptions(cluster=cluster))["cluster"]
     assert text == '{"etcd":null,"records_file":"r","lease":15.0}'
-    assert b"discover" not in pickle.dumps(cluster)
     assert b"address" not in msgspec.json.encode(replace(A, address=None))
-    assert pickle.loads(pickle.dumps(replace(cluster, discover=True))).discover

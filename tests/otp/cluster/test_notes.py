@@ -3,9 +3,9 @@
 import pytest
 
 from otp.cluster.time_zones import zone_notes
-from otp.core.clocks import clock_notes
-from otp.core.cluster import ClusterView, NodeReport
+from otp.core.status.clocks import clock_notes
 from otp.core.tree import WireChild, WireSupervisor
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.node.connected_nodes import loopback_notes
 from otp.spec.schedule import utc_offsets
 from otp.telemetry.cluster_health import own_conditions

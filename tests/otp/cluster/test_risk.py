@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from otp.cluster.board import Board
 from otp.cluster.risk import NOTE_LEASES, LeaseRisk, size_notes
 from otp.copies.lease_document import ANNOTATIONS_BYTES_MAX
-from otp.core.cluster import ClusterView
+from otp.core.views.cluster import ClusterView
 from otp.telemetry.cluster_health import lease_problem
 
 

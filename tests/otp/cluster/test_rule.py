@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from otp.cluster.board import Board, Claim, Member, Run, home
 from otp.cluster.rule import LeaseLost, Refused, Rule
-from otp.core.cluster import NodeReport
 from otp.core.protocol.key_slots import SLOTS
+from otp.core.views.cluster import NodeReport
 
 CLAIM = Claim(wants={"beat": 1})
 

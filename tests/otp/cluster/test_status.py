@@ -13,10 +13,10 @@ from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.view import state_text
 from otp.cluster.report import first_lines, singleton_state
 from otp.cluster.status import judge_cluster
-from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.protocol.release import Project
 from otp.core.requests import ProcessInfo
-from otp.core.states import has_failed_run, is_down, with_standbys
+from otp.core.status.states import has_failed_run, is_down, with_standbys
+from otp.core.views.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.releases.save import save
 from otp.telemetry.exporter import ReportCounts, render_page
 from otp.telemetry.health import Facts, judge

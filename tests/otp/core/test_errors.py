@@ -126,6 +126,13 @@ CASES: list[tuple[type[OtpError], dict[str, Any], type[BaseException], str]] = [
         "root/counter did not start: no memory",
     ),
     (
+        errors.WrongVersion,
+        {"node": "0.8.0", "ours": "0.10.0", "step": "restart it"},
+        OtpError,
+        "the node runs otp 0.8.0 and this is 0.10.0, which are more than one release apart; "
+        "restart it",
+    ),
+    (
         errors.NotRunning,
         {"where": "/run/x", "problem": "no such file"},
         OtpError,

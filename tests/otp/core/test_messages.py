@@ -96,11 +96,6 @@ def test_the_encoding_does_not_change(value: Any, golden: bytes) -> None:
     assert msgspec.msgpack.decode(golden, type=type(value)) == value
 
 
-def test_the_start_report_of_an_older_node_is_decoded() -> None:
-    old = b"\x85\xa4type\xacChildStarted\xa4path\xa6root/a" + AT + b"\xa3pid\t\xa8restarts\x02"
-    assert msgspec.msgpack.decode(old, type=ChildStarted) == ChildStarted("root/a", 1.5, 9, 2)
-
-
 def test_a_child_may_be_a_worker_or_a_supervisor_with_children() -> None:
     worker = WireChild("w", payload=b"\0", command=("a", "b"), env={"A": "1"}, shutdown=2.5)
     tree = WireSupervisor("s", children=(worker, WireSupervisor("inner")))

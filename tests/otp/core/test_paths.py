@@ -2,7 +2,7 @@
 
 import pytest
 
-from otp.core import paths
+from otp.core.protocol import paths
 
 
 @pytest.mark.parametrize(

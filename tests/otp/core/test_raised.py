@@ -6,14 +6,15 @@ import dataclasses
 import json
 import pickle
 import threading
+from decimal import Decimal
 from typing import Annotated
 
-import msgspec
 import pytest
 
 import otp
 from otp.core import codec, raised
 from otp.core.errors import NotRestarted
+from otp.core.imports import late_imports
 from otp.core.protocol.frames import Failure
 
 CREATED: list[str] = []
@@ -181,11 +182,11 @@ def test_without_usable_details_an_error_of_pydantic_is_a_value_error(details):
     assert isinstance(back, ValueError) and "valid integer" in str(back)
 
 
-def test_earlier_versions_read_the_failure_and_are_read():
-    failure = codec.to_failure(KeyError("a"))
-    assert msgspec.msgpack.decode(failure.raised) == ["builtins", "KeyError", ["a"]]
-    earlier = Failure("refused", failure.text, raised=failure.raised)
-    assert repr(codec.to_exception(earlier, what="call", to="shop")) == "KeyError('a')"
+def test_a_failure_that_an_early_version_has_saved_is_read():
+    saved = Failure(
+        "refused", "KeyError: 'a'", raised=codec.encode(["builtins", "KeyError", ["a"]])
+    )
+    assert repr(codec.to_exception(saved, what="call", to="shop")) == "KeyError('a')"
 
 
 @pytest.mark.parametrize("name", ["SystemExit", "print", "nothing.at.all"])
@@ -194,8 +195,20 @@ def test_another_node_can_name_only_exceptions(name):
     assert type(raised.unpack(packed, trusted=False, where="")) is otp.OtpError
 
 
-def test_a_pickled_description_has_only_the_fields_of_older_versions() -> None:
-    packed = raised.pack(ValueError("no"), pickles=True)
-    cls, fields = packed.__reduce__()
-    assert cls.__struct_fields__[len(fields) :] == ("objects",)
-    assert cls(*fields) == packed
+@pytest.mark.parametrize("side", ["sender", "receiver"])
+def test_a_failed_import_of_the_encodings_is_reported_once(monkeypatch, capsys, side):
+    def refuse():
+        raise ImportError(f"otp has changed under the {side}")
+
+    error = ValueError("too dear")
+    error.shop, error.price = "corner", Decimal("1.50")
+    if side == "sender":
+        monkeypatch.setattr(late_imports, "tagged_loader", refuse)
+    packed = raised.pack(error, pickles=False)
+    monkeypatch.setattr(late_imports, "tagged_loader", refuse)
+
+    arrived = raised.unpack(packed, trusted=False, where="In shop")
+    raised.pack(error, pickles=False)
+
+    assert (type(arrived), arrived.shop) == (ValueError, "corner")
+    assert capsys.readouterr().err.count(f"ImportError: otp has changed under the {side}") == 1

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
-from otp.core.messages import REASON_CHARS_MAX, SHUTDOWN, Reason
+from otp.core.messages import SHUTDOWN, Reason
+from otp.core.reason import REASON_CHARS_MAX
 from otp.core.reports import (
     ChildExited,
     ChildStarted,

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import json
+import shlex
 from typing import Any
 
 import pytest
@@ -7,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otp.core import text as sizes
-from otp.core.text import SHOWN_CHARS_MAX, did_you_mean, format_value, parse_duration
+from otp.core.text import SHOWN_CHARS_MAX, aligned, did_you_mean, format_value, parse_duration
 
 
 @pytest.mark.parametrize(
@@ -96,3 +98,44 @@ def test_only_a_similar_word_is_suggested() -> None:
     assert did_you_mean("restrat", ["restart", "start_at"]) == "; did you mean 'restart'?"
     assert did_you_mean("colour", ["restart"]) == ""
     assert did_you_mean("restart" * 100_000, ["restart" * 100_000]) == ""
+
+
+def test_a_table_is_aligned_by_columns_whatever_its_letters_and_colours() -> None:
+    rows = [("PATH", "PID", "NOTE"), ("東京/a", "7", ""), ("\033[31mb\033[0m", "1234", "x")]
+
+    assert aligned(rows, right=[1]) == [
+        "PATH     PID  NOTE",
+        "東京/a     7",
+        "\033[31mb\033[0m       1234  x",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("Erreur\u00a0: 1\u202f000 設定\u3000 نمی\u200cشود", None),
+        ("a\x1b\x9b\u202eb\udc80", "a???b?"),
+        ("שלום\u200f!", "שלום!"),
+    ],
+)
+def test_only_control_characters_are_replaced(text: str, shown: str | None) -> None:
+    assert sizes.without_controls(text) == (shown or text)
+
+
+@given(st.text())
+def test_json_for_a_terminal_keeps_its_value(text: str) -> None:
+    line = sizes.json_for_terminal(json.dumps(text + "\x9b\u202e", ensure_ascii=False))
+
+    assert json.loads(line) == text + "\x9b\u202e"
+    assert "\x9b" not in line
+    assert "\u202e" not in line
+
+
+@pytest.mark.parametrize("word", ["shop/o'brien", "a$b", "a;b&c", "a*", "~a", "(a)", "a\\b"])
+def test_a_shell_reads_a_suggested_word_unchanged(word: str) -> None:
+    assert sizes.shell_word(word).startswith("'")
+    assert shlex.split(sizes.shell_word(word)) == [word]
+
+
+def test_ordinary_paths_get_no_quotes() -> None:
+    assert sizes.shell_word("shop/größe-1.b_c@node") == "shop/größe-1.b_c@node"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 import struct
@@ -30,6 +31,12 @@ def pair() -> Iterator[Pair]:
 def open_fds() -> set[str]:
     """The numbers of the descriptors of this process (and of the one that lists them)."""
     return {path.name for path in Path("/proc/self/fd").iterdir()}
+
+
+def settled_fds() -> set[str]:
+    """The same, after the garbage of earlier tests has closed its descriptors."""
+    gc.collect()
+    return open_fds()
 
 
 def drain(channel: FrameSocket) -> list[bytes]:
@@ -156,7 +163,7 @@ def test_descriptors_arrive_in_order_and_the_sender_keeps_its_own(pair: Pair) ->
 
 
 def test_no_descriptor_leaks_sent_or_unsent_received_or_not() -> None:
-    before = open_fds()
+    before = settled_fds()
     one, other = (FrameSocket(sock, fds=True) for sock in socket.socketpair())
     read_end, write_end = os.pipe()
     one.send(b"arrives and is not taken", [read_end, write_end])
@@ -175,7 +182,7 @@ def test_no_descriptor_leaks_sent_or_unsent_received_or_not() -> None:
 
 def test_an_unexpected_descriptor_is_closed() -> None:
     one, other = socket.socketpair()
-    before = open_fds()
+    before = settled_fds()
     sender, plain = FrameSocket(one, fds=True), FrameSocket(other)
     sender.send(b"take this", [0])
     assert sender.flush() and plain.receive() == [b"take this"]
@@ -186,7 +193,7 @@ def test_an_unexpected_descriptor_is_closed() -> None:
 
 def test_more_descriptors_than_a_frame_may_carry_end_the_connection(pair: Pair) -> None:
     one, other = pair
-    before = open_fds()
+    before = settled_fds()
     socket.send_fds(one.sock, [b"\0\0\0\0"], [0] * (transport.FDS_MAX + 20))
     with pytest.raises(EOFError, match="descriptors were lost"):
         other.receive()

@@ -12,6 +12,7 @@ from otp.durable.local_copy import RunningCopy
 from otp.durable.reporter import BURST_REPORTS, BURST_SECONDS, HeldReport, Reporter
 from otp.durable.rows import Later
 from otp.durable.shard import Shard
+from otp.durable.state.attempt import Attempt
 from otp.testing import eventually
 from tests.otp.debugging.fatal_hooks import Mailer, Order
 from tests.otp.debugging.test_unseen_failures import notes
@@ -160,7 +161,7 @@ def test_a_shard_that_ends_reports_the_failures_behind_a_held_one(events):
     sender = DeferredSender(Mock(), copy, Mock(shards={}), "orders", 1, report)
     for id in "abc":
         later = Later("7", id, 0.0, "mailer", b"", 5.0)
-        sender._later_ended(Mock(request=later, error=ValueError(id), has_raised=True))
+        sender._later_ended(Mock(request=later, attempt=Attempt(ValueError(id), has_raised=True)))
     sender.save_failures()
     assert not events
     Shard.terminate(Mock(_local=Mock(RunningCopy, sender=sender), _held_report=report), None)

@@ -125,10 +125,10 @@ def test_a_pause_is_not_ended(stack, on_shared_node):
 
 
 @long
-def test_a_node_without_the_file_gets_no_signal(stack, on_shared_node, monkeypatch):
+def test_a_worker_without_the_file_gets_no_signal(stack, on_shared_node, monkeypatch):
     node = on_shared_node(tree(PLAIN))
     monkeypatch.setattr(stacks, "FILE", "unknown to this node")
-    is_one_line(stack(node, "w"), 1, "older version")
+    is_one_line(stack(node, "w"), 1, "has executed another program")
 
 
 @long

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.cli import main
-from otp.client.keys import CountShards, Listing, ListKeys
+from otp.client.calls.keys import CountShards, Listing, ListKeys
 from otp.core.requests import GetMetrics
 from otp.durable.backup.lines import lines_of
 from otp.durable.cluster.health import CopyStats, shard_health

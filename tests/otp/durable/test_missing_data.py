@@ -3,7 +3,6 @@
 import errno
 import json
 import os
-import pickle
 import shutil
 import subprocess
 import sys
@@ -16,7 +15,6 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.core.tree import DurableConfig
 from otp.durable.backup import archive
 from otp.durable.backup.earlier import keep_earlier
 from otp.durable.missing.messages import AcceptData, CreateData
@@ -241,11 +239,6 @@ def test_a_backup_is_kept_on_a_file_system_that_cannot_sync(tmp_path, monkeypatc
 
 
 # ---------------------------------------------------------------- with `protect`
-
-
-def test_a_tree_without_protect_is_pickled_as_older_nodes_expect():
-    assert DurableConfig("d", 1, 2.0).__reduce__()[1] == ("d", 1, 2.0, 1, None, "", 0.0)
-    assert pickle.loads(pickle.dumps(DurableConfig("d", 1, 2.0, protect=True))).protect
 
 
 def test_a_protected_child_runs_and_creates_nothing_until_init(grow, folder, tmp_path):

@@ -10,8 +10,8 @@ from functools import partial
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
-from otp.client.keys import Listing, ListStates
+from otp.client.calls.keys import Listing, ListStates
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.requests import GetChildSpec
 from otp.durable.backup import archive
 from otp.durable.backup.lines import lines_of, rows_in

@@ -71,6 +71,8 @@ def failures(of: Endpoint) -> list[tuple[int, Failure]]:
 class FakePeer:
     """Another node; `problem` is the result of `queue` while it is not connected."""
 
+    refusal = ""
+
     def __init__(self, name: str, address: str, disconnected: Callable[..., None]) -> None:
         self.name, self.address, self.configured = name, address, False
         self._disconnected = disconnected

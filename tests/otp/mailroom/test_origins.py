@@ -1,10 +1,9 @@
 """The router marks where a message comes from, whatever the message itself claims."""
 
-import msgspec
 import pytest
 
 from otp.core.codec import encode
-from otp.core.protocol.frames import CALL, CAST, OTHER_USER, REMOTE, SAVED, Envelope
+from otp.core.protocol.frames import CALL, OTHER_USER, REMOTE, SAVED, Envelope
 from tests.otp.mailroom.router_room import Room, taken
 
 
@@ -36,11 +35,3 @@ def test_another_node_can_forward_a_call_back():
     room.send(caller, CALL, "manager@b", ref=1)
     room.send(peer, CALL, "<c.1@a>", frm="<c.2@a>", ref=1)
     assert [call.origin for call in taken(server)] == [REMOTE]
-
-
-def test_clients_get_the_nine_fields_that_they_have_always_got():
-    room = Room()
-    client = room.client()
-    room.send(client, CALL, "absent", ref=1)
-    room.send(room.accept_node(), CAST, client.process)
-    assert [len(msgspec.msgpack.decode(frame)) for frame in client.channel.frames] == [9, 9]

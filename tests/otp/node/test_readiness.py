@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from otp.core.cluster import ClusterView
 from otp.core.requests import Metric, ProcessInfo
 from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
+from otp.core.views.cluster import ClusterView
 from otp.durable.cluster.health import CopyStats, shard_health
 from otp.node.monitoring.readiness import why_not_ready
 from otp.spec.replicas import expanded

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from otp.cli.main import main
-from otp.client.offline_rollback import go_back
+from otp.client.control.offline_rollback import go_back
 from otp.client.service import systemd_unit
 from otp.releases.remembered import Folder, History, LinkMoved, Unusable, decode, encode
 from otp.supervisor.releases.file import ReleaseFile

@@ -152,7 +152,7 @@ def test_the_later_env_file_wins_at_each_start(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("written", [".env", "[.env]", "{path: .env}"])
-def test_one_env_file_is_sent_as_older_nodes_expect_it(tmp_path: Path, written: str) -> None:
+def test_one_env_file_is_sent_as_its_path(tmp_path: Path, written: str) -> None:
     (tmp_path / ".env").write_text("A=1")
     sent = msgspec.to_builtins(wire(f"env_file: {written}", tmp_path).env_file)
     assert sent == {"path": f"{tmp_path}/.env", "values": {"A": "1"}}

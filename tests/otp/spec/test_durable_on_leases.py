@@ -10,7 +10,6 @@ from otp.copies.copy_requests import ClusterNodes
 from otp.copies.document_records import RECENT_CHANGES_MAX
 from otp.copies.lease_document import ANNOTATIONS_BYTES_MAX
 from otp.core.text import ID_CHARS_MAX
-from otp.core.tree import DurableConfig
 from otp.replication.messages import Record
 from otp.spec import durable_checks, encode
 from otp.spec.rules import SHARDS_MAX
@@ -31,11 +30,6 @@ def test_several_copies_without_a_store_inherit_kubernetes(durable, store):
     config = encode.child(tree.children[0], tree.node.cluster, imports=False).durable
     assert (config.kubernetes, config.etcd) == (store, None)
     assert pickle.loads(pickle.dumps(config)) == config
-
-
-def test_without_kubernetes_a_config_is_pickled_as_in_0_4():
-    fields = ("d", 1, 2.0, 3, None, "r", 4.0, True)
-    assert DurableConfig(*fields).__reduce__() == (DurableConfig, fields)
 
 
 def test_records_that_can_never_fit_are_refused():

@@ -4,13 +4,18 @@ import grp
 import os
 import pwd
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import otp
+from otp.client.control import previous_release
 from otp.core.tree import EnvFile, ProcessLimits, UserIds, WireChild
+from otp.spec import encode
 from otp.spec.environment import ENV_FILE_BYTES_MAX, EnvFileError, complete, find, parse, read
+from otp.spec.tree_warnings import kept_references
 
 FILE = r"""
 # a comment
@@ -162,3 +167,48 @@ def test_a_user_number_needs_no_entry_in_the_database() -> None:
 def test_unknown_users_and_groups(text: str, problem: str) -> None:
     with pytest.raises(LookupError, match=problem):
         find(text)
+
+
+@pytest.mark.parametrize(
+    ("written", "value"),
+    [
+        ('"sqlite:///${DB}.db"', "sqlite:///shop.db"),
+        ("${DB}-${DB} # ${UNSET}", "shop-shop"),
+        ("${EMPTY:-a}/${EMPTY-b}/${DB:-c}", "a//shop"),
+        ("${KEPT}", "${DB}"),
+        ("'${DB}${UNSET}'", "${DB}${UNSET}"),
+        (r'"\${DB} \\${DB}"', r"${DB} \shop"),
+        ("pa$$w$DB${1}${DB", "pa$$w$DB${1}${DB"),
+    ],
+)
+def test_a_reference_stands_for_an_earlier_line(written: str, value: str) -> None:
+    assert parse(f"DB=shop\nEMPTY=\nKEPT='${{DB}}'\nA={written}\n", "f")["A"] == value
+
+
+@pytest.mark.parametrize("value", ["${HOME}/data", "x7${secret}9", "${PORT:-80}"])
+def test_any_other_reference_stays_and_a_warning_names_its_line(tmp_path: Path, value: str) -> None:
+    file = tmp_path / ".env"
+    file.write_text(f"A=1\nB={value}\nC=${{A}}\n")
+    children = [otp.ChildSpec(id, command=["true"], env_file=str(file)) for id in "ab"]
+
+    [warning] = map(str, kept_references(otp.Supervisor("r", children)))
+
+    assert read(str(file)) == {"A": "1", "B": value, "C": "1"}
+    assert warning.startswith(f"{file}:2: B: its ${{...}} stays as text")
+
+
+def test_references_cannot_fill_the_memory() -> None:
+    with pytest.raises(EnvFileError, match="the references add more than"):
+        parse("A=x\n" + "A=${A}${A}\n" * 100, "f")
+
+
+def test_commands_read_a_file_as_a_node_of_the_previous_release_does(tmp_path: Path) -> None:
+    file = tmp_path / ".env"
+    file.write_text("A=1\nB=${A}\n")
+    tree = encode.tree(
+        otp.Supervisor("r", [otp.ChildSpec("a", command=["true"], env_file=str(file))])
+    )
+
+    known = previous_release.as_known(Mock(has_inherit_env=False), tree, True)
+
+    assert known.children[0].env_file.values == {"A": "1", "B": "${A}"}

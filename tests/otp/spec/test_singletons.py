@@ -1,7 +1,6 @@
 """`singleton` and `cluster`: what is refused, and what a node receives."""
 
 import os
-import pickle
 import sys
 
 import pytest
@@ -180,16 +179,6 @@ def test_a_changed_cluster_needs_a_restart():
     assert option_notes(running(tree), None) == note
     assert option_notes(of_older_node, tree.node) == note
     assert option_notes(of_older_node, None) == []
-
-
-def test_pickles_have_the_new_fields_only_if_they_are_set():
-    plain = load(PROGRAM, "node: {name: a}")
-    assert b"singleton" not in pickle.dumps(plain)
-    assert b"cluster" not in pickle.dumps(plain)
-    assert len(plain.__reduce__()[1]) == plain.__struct_fields__.index("singleton")
-    unforked = otp.ChildSpec("c", "a:B", fork=False)
-    for spec in (plain, unforked, load(SINGLE, CLUSTER), load(below(PROGRAM))):
-        assert pickle.loads(pickle.dumps(spec)) == spec
 
 
 def test_a_cluster_on_etcd_needs_the_extra(monkeypatch):

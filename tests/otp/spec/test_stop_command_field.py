@@ -1,7 +1,5 @@
 """Which trees may have a `stop_command`."""
 
-import pickle
-
 import pytest
 
 import otp
@@ -43,13 +41,3 @@ def test_a_missing_program_is_a_warning():
     assert [problem.path for problem in missing_programs_and_folders(load(DB))] == [
         "shop/db.stop_command"
     ]
-
-
-@pytest.mark.parametrize("fields", [{}, {"singleton": True}, {"run_timeout": 1}])
-@pytest.mark.parametrize("command", [None, ["x"]])
-def test_a_pickle_has_the_field_only_if_it_is_set(fields, command):
-    """An older node could not load it."""
-    spec = otp.ChildSpec("db", command=["sh"], stop_command=command, **fields)
-    pickled = pickle.dumps(spec)
-    assert pickle.loads(pickled) == spec
-    assert (b"stop_command" in pickled) == bool(command)

@@ -6,7 +6,7 @@ They hold between any two calls of `step`, even while a task is suspended.
 from __future__ import annotations
 
 from otp.supervisor.children import Children, Slot
-from otp.supervisor.strategy import SupervisorMachine
+from otp.supervisor.machine import SupervisorMachine
 
 
 def assert_invariants(machine: SupervisorMachine) -> None:

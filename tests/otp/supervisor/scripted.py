@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from otp.supervisor import events as e
-from tests.otp.supervisor.test_strategy import CRASH
-from tests.otp.supervisor.test_strategy_ready import Slow
+from tests.otp.supervisor.test_machine import CRASH
+from tests.otp.supervisor.test_machine_ready import Slow
 
 
 class Scripted(Slow):

@@ -7,7 +7,7 @@ import pytest
 from otp.core.messages import KILLED, NORMAL, SHUTDOWN
 from otp.core.phrases import GAVE_UP
 from otp.core.requests import Condition
-from otp.core.states import LOOP_SECONDS
+from otp.core.status.states import LOOP_SECONDS
 from otp.supervisor import crashes
 from otp.supervisor.crashes import CrashHistory, Exit, Series
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 import otp
 from otp.core import requests
 from otp.core.messages import NORMAL
-from otp.core.states import is_down
+from otp.core.status.states import is_down
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import crashes
 from otp.telemetry.health import Facts, judge

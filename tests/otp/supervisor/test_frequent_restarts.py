@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 import otp
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.starting.fixed_options import changed_options, fixed_options
 from otp.core import requests
 from otp.core.messages import NORMAL

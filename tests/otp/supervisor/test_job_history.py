@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 import otp
 from otp.core import requests
-from otp.core.jobs import JobInfo, JobRecord, RunRecord, merged
 from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
 from otp.core.protocol.frames import NodeConfig
 from otp.core.reports import RunSkipped
 from otp.core.tree import AlertConfig, WireChild, WireSupervisor
+from otp.core.views.jobs import JobInfo, JobRecord, RunRecord, merged
 from otp.jobs.history import SAVE_RETRY_SECONDS
 from otp.node.wiring import Parts
 from otp.supervisor.state_file import StateFile
@@ -540,22 +540,6 @@ def test_every_node_knows_the_last_success_of_a_singleton():
         (job,) = node.get(requests.GetJobs()).jobs
         assert (job.result, job.last_success) == ("lost", good.last_success)
         assert [*pair.warnings(node)] == ["overdue_job"]
-
-
-@pytest.mark.long
-def test_a_run_on_an_older_node_ends_the_warning():
-    """That node never reports a success."""
-    pair = Pair(replace(NIGHTLY, schedule="*/2 * * * *"))
-    manager = pair.b._manager
-    claim = manager.claim
-    manager.claim = lambda: replace(claim(), jobs=None)
-    pair.run(pair.a, CRASH)
-    pair.a.ask(requests.StopChild("backup"), ignore, "/")
-    assert "failed_job" in pair.warnings(pair.a)
-    pair.wait(150)
-    assert not pair.warnings(pair.a)
-    (job,) = pair.a.get(requests.GetJobs()).jobs
-    assert (job.result, job.node) == ("unknown", "b")
 
 
 @pytest.mark.parametrize("field", ["success_within", "run_timeout"])

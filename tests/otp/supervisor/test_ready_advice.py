@@ -1,4 +1,4 @@
-"""A `ready` timeout shows how to allow more time."""
+"""A `ready` timeout shows how to allow more time, unless a line was never printed."""
 
 from unittest.mock import MagicMock, Mock
 
@@ -15,7 +15,7 @@ from tests.otp.updates.simulated_node import FakeReactor
     [
         (WireProbe("notify"), "{notify: true, timeout: 5m}"),
         (WireProbe("exit", timeout=600), "{exit: true, timeout: 20m}"),
-        (WireProbe("log", "listening"), "{log: ..., timeout: 5m}"),
+        (WireProbe("log", "listening"), None),
     ],
 )
 def test_the_advice_has_the_same_probe_with_a_longer_timeout(probe, form):
@@ -27,4 +27,7 @@ def test_the_advice_has_the_same_probe_with_a_longer_timeout(probe, form):
     reactor.step()
 
     _, reason = spawner.kill_late.call_args.args
-    assert reason.text.endswith(f"`ready: {form}`")
+    if form:
+        assert reason.text.endswith(f"`ready: {form}`")
+    else:
+        assert reason.text.endswith("compare the pattern in `ready` with the program's output")

@@ -1,7 +1,6 @@
 """`recycle: true`: children that exit by design after some work."""
 
 import logging
-import pickle
 import time
 from contextlib import closing
 
@@ -13,11 +12,11 @@ import otp
 from otp.alerts.process import problems_of
 from otp.cli.main import main
 from otp.client.control.status import status
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.client.starting.report_logging import level
 from otp.core import requests
 from otp.core.messages import NORMAL, SHUTDOWN
-from otp.core.states import is_down, recycle_advice
+from otp.core.status.states import is_down, recycle_advice
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
 from otp.spec import diff, encode
 from otp.spec.groups import Running, outdated
@@ -59,21 +58,6 @@ def test_a_child_that_does_not_restart_cannot_recycle(fields, problem):
         load(f"recycle: true, {fields}")
     (found,) = error.value.problems
     assert problem in found.message
-
-
-@pytest.mark.parametrize("fields", [{}, {"run_timeout": 1}, {"stop_command": ["x"]}])
-@pytest.mark.parametrize("recycle", [False, True])
-def test_a_pickle_has_the_field_only_if_it_is_set(fields, recycle):
-    spec = otp.ChildSpec("web", command=["work"], recycle=recycle, **fields)
-    assert pickle.loads(pickle.dumps(spec)) == spec
-    assert (b"recycle" in pickle.dumps(spec)) == recycle
-
-
-def test_without_the_field_a_child_is_sent_as_older_nodes_know_it():
-    (child,) = encode.tree(load("recycle: false")).children
-    assert b"recycle" not in msgspec.msgpack.encode(child)
-    assert len(child.__reduce__()[1]) == WireChild.__struct_fields__.index("recycle")
-    assert pickle.loads(pickle.dumps(WORKER)) == WORKER
 
 
 def test_a_reload_applies_the_field_without_a_restart():

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core.messages import Reason, ReasonKind
+from otp.core.reason import Reason, ReasonKind
 from otp.core.tree import Backoff
 from otp.supervisor.children import RestartLog
-from otp.supervisor.strategy import (
+from otp.supervisor.restart_rules import (
     RESTARTS_AFTER,
     STRATEGIES,
     RestartPlan,
@@ -72,6 +72,15 @@ def test_it_agrees_with_the_naive_log(limit: int, period: float, pauses: list[fl
     for pause in pauses:
         now += pause
         assert log.add(now) == naive.add(now)
+
+
+@pytest.mark.parametrize(
+    ("times", "allowed"),
+    [([1.0, 10.0, 1.5], [True, True, False]), ([20.0, 1.0, 10.0], [True, True, True])],
+)
+def test_late_restarts_count_in_any_order(times: list[float], allowed: list[bool]) -> None:
+    log = RestartLog(1, 5.0)
+    assert [log.add_late(at) for at in times] == allowed
 
 
 def test_it_keeps_no_more_than_can_matter() -> None:

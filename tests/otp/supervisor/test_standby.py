@@ -6,7 +6,7 @@ from otp.core.messages import KILLED
 from otp.core.requests import StopChild
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import events as e
-from otp.supervisor.strategy import SupervisorMachine
+from otp.supervisor.machine import SupervisorMachine
 
 SIBLING = 1
 SINGLETON = 2

@@ -13,13 +13,15 @@ import time
 import warnings
 from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from unittest import mock
 
 import otp
+from otp.pools import engine
 
-CASES, PORTABLE = [], []
+CASES, OUTSIDE_LINUX = [], []
 origin = "top level"
 
 
@@ -28,9 +30,9 @@ def case(function):
     return function
 
 
-def portable(function):
-    """Marks a case that holds only for the implementation outside Linux."""
-    PORTABLE.append(function.__name__)
+def outside_linux(function):
+    """Marks a case that holds only on other systems."""
+    OUTSIDE_LINUX.append(function.__name__)
     return function
 
 
@@ -133,7 +135,7 @@ def a_crash_costs_one_call():
         assert isinstance(crash, otp.TaskFailed)
         assert crash.task == "work('crash')"
         assert error.number == 7
-        assert "in work" in error.__notes__[0]
+        assert "in work" in str(error.__cause__)
         assert executor.submit(os._exit, 3).exception().reason.text == "exit code 3"
         assert "disk is full" in str(executor.submit(sys.exit, "disk is full").exception())
         assert outcome(pool.apply, sys.exit, [1]) == "TaskFailed"
@@ -196,6 +198,7 @@ def a_failing_initializer_fails_the_calls_until_it_works():
 
 @case
 def a_successor_that_waits_in_its_initializer_holds_nothing_up():
+    engine.INITIALIZER_SECONDS_MAX = 0.2
     with otp.ProcessPoolExecutor(2, initializer=take_device) as executor:
         wait_until(lambda: len(set(executor.map(pid_of, range(20)))) == 2)
         assert outcome(executor.submit(work, "crash").result) == "TaskFailed"
@@ -295,9 +298,10 @@ def the_exit_of_a_forked_child_spares_the_workers():
         assert call.result() is None
 
 
-@portable
+@case
 def a_successor_of_an_idle_worker_does_not_hold_up_the_shutdown():
     os.mkdir("a")
+    engine.INITIALIZER_SECONDS_MAX = 0.2
     with otp.ProcessPoolExecutor(1, initializer=take_device) as executor:
         executor.submit(int).result()
         (worker,) = multiprocessing.active_children()
@@ -309,14 +313,14 @@ def a_successor_of_an_idle_worker_does_not_hold_up_the_shutdown():
     assert call.cancelled()
 
 
-@portable
-def a_crash_fails_the_whole_chunk():
+@case
+def a_crash_in_a_chunk_fails_one_item():
     with new_pool(1) as pool:
         results = pool.imap(work, [1, "crash", 2, 3], 2)
-        assert [outcome(next, results) for _ in range(4)] == ["TaskFailed", "TaskFailed", 2, 3]
+        assert [outcome(next, results) for _ in range(4)] == [1, "TaskFailed", 2, 3]
 
 
-@portable
+@outside_linux
 def what_needs_linux_names_the_alternative():
     def refusal(function, *arguments, **options):
         try:
@@ -325,17 +329,14 @@ def what_needs_linux_names_the_alternative():
             return str(error)
         return ""
 
-    for kind in otp.ProcessPool, otp.ProcessPoolExecutor:
-        assert "pass fork=False" in refusal(kind, 1, fork=True)
-    if "fork" in multiprocessing.get_all_start_methods():
-        context = multiprocessing.get_context("fork")
-        assert "pass fork=False" in refusal(otp.ProcessPool, context=context)
-        assert "pass fork=False" in refusal(otp.ProcessPoolExecutor, mp_context=context)
+    if "fork" not in multiprocessing.get_all_start_methods():
+        for kind in otp.ProcessPool, otp.ProcessPoolExecutor:
+            assert "pass fork=False" in refusal(kind, 1, fork=True)
     assert "guard" in refusal(otp.ProcessPoolExecutor, run_script=False)
     assert "return a list" in refusal(otp.ProcessPoolExecutor().generate, range, 3)
 
 
-@portable
+@case
 def a_worker_that_dies_while_idle_costs_no_call():
     with new_pool(1) as pool:
         assert pool.apply(int) == 0
@@ -345,18 +346,19 @@ def a_worker_that_dies_while_idle_costs_no_call():
         assert pool.apply(int) == 0
 
 
-@portable
+@case
 def the_program_may_reap_a_worker_itself():
     if sys.platform == "win32":
         return
-    with otp.ProcessPoolExecutor(1) as executor:
+    with otp.ProcessPoolExecutor(1, fork=False) as executor:
         pid = executor.submit(os.getpid).result()
         os.kill(pid, signal.SIGTERM)
-        os.waitpid(pid, 0)
+        with suppress(ChildProcessError):  # the pool was faster
+            os.waitpid(pid, 0)
         assert executor.submit(os.getpid).result() != pid
 
 
-@portable
+@case
 def shared_objects_go_in_initargs():
     counter = multiprocessing.Value("i", 5)
     with otp.ProcessPool(1, set_origin, [counter]) as pool:

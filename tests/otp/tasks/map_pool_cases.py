@@ -21,8 +21,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import otp
-from otp.tasks.chunks import REUSED_BYTES_MAX
-from otp.tasks.map_results import UNFINISHED_LARGE_MAX, UNFINISHED_MAX, UNREAD_MAX
+from otp.pools.place import MEMORY_BYTES
+from otp.pools.results import UNFINISHED_LARGE_MAX, UNFINISHED_MAX, UNREAD_MAX
 
 SHARED, OURS = [], []
 origin = "top level"
@@ -341,7 +341,7 @@ def workers_keep_no_files_of_large_results(new):
     with new(1) as pool:
         counts = set()
         for _ in range(3):
-            pool.map(bytes, [REUSED_BYTES_MAX, 1], 2)
+            pool.map(bytes, [16 * MEMORY_BYTES, 1], 2)
             counts.add(pool.apply(Path("/proc/self/maps").read_text).count("(deleted)"))
         assert len(counts) == 1
 
@@ -386,7 +386,9 @@ def results_keep_a_dropped_pool_until_they_are_done(new):
 def a_signal_handler_terminates_during_a_submit(new):
     with new(1) as pool:
         signal.signal(signal.SIGUSR1, lambda *_: (pool.terminate(), pool.join()))
-        pool._executor._check_open = lambda: signal.raise_signal(signal.SIGUSR1)  # under its lock
+        dispatcher = pool._pool_jobs.engine._dispatcher
+        add = dispatcher.add  # it runs under the engine's lock
+        dispatcher.add = lambda calls: (signal.raise_signal(signal.SIGUSR1), add(calls))
         assert outcome(pool.apply, work, ["hang"]) == "RuntimeError"
 
 

@@ -31,7 +31,7 @@ import otp
 from otp.tasks.executor import map_calls
 from otp.tasks.pool_calls import Failure
 
-MODES = {"fork": {"fork": True}, "script": {"run_script": True}, "variables": {"run_script": False}}
+MODES = {"script": {"run_script": True}, "variables": {"run_script": False}}
 
 
 @dataclasses.dataclass
@@ -366,7 +366,7 @@ if __name__ == "__main__":
     options = MODES[mode] | {"initializer": take_the_long_way if is_long else None}
     if is_long:
         take_the_long_way()
-    with otp.ProcessPoolExecutor(1, **options) as executor:
+    with otp.Executor(1, **options) as executor:
         show_results(executor)
-    with otp.ProcessPoolExecutor(1, **options) as executor:
+    with otp.Executor(1, **options) as executor:
         show_functions(executor)

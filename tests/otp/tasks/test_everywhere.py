@@ -1,6 +1,6 @@
-"""Runs the pools' common promises against both implementations, with real crashes.
+"""Runs the pools' common promises on each system, with real crashes.
 
-On Linux, the one for other systems is reached through the simulation. On macOS and Windows, use
+On Linux, the other systems are simulated. On macOS and Windows, use
 `pytest --noconftest -o addopts= tests/otp/tasks/test_everywhere.py`.
 """
 
@@ -64,7 +64,7 @@ def run(python, *words, code=0):
 
 
 @pytest.mark.long
-@all_systems
+@pytest.mark.parametrize("system", ["native", *OTHERS[1:]])  # macOS has all that Windows has
 @pytest.mark.parametrize("name", NAMES["CASES"])
 def test_a_common_promise(python, name):
     output = run(python, PROGRAM, name)
@@ -75,11 +75,9 @@ def test_a_common_promise(python, name):
 
 @pytest.mark.long
 @other_systems
-@pytest.mark.parametrize("name", NAMES["PORTABLE"])
+@pytest.mark.parametrize("name", NAMES["OUTSIDE_LINUX"])
 def test_a_difference(python, name):
-    output = run(python, PROGRAM, name)
-
-    assert "in its initializer" in output if "successor" in name else output == ""
+    assert run(python, PROGRAM, name) == ""
 
 
 LIKE_THE_STANDARD_POOL = """
@@ -98,6 +96,15 @@ for name in sorted({*cases.SHARED} - forks_or_exits):
 @pytest.mark.parametrize("system", ["macos"])
 def test_the_pool_behaves_like_the_standard_one(python):
     assert run(python, "-c", LIKE_THE_STANDARD_POOL) == ""
+
+
+@on_linux
+@pytest.mark.long
+@pytest.mark.parametrize("system", ["macos"])
+def test_a_pool_can_fork_outside_linux(python):
+    case = "otp", "fork", "a_crash_costs_one_item"
+
+    assert run(python, "-m", "tests.otp.tasks.map_pool_cases", *case) == "None\n"
 
 
 @pytest.mark.parametrize("system", OTHERS[-1:])
@@ -142,8 +149,8 @@ def test_a_script_without_a_guard_is_told_so(python, tmp_path):
 
     output = run(python, "job.py", code=1)
 
-    assert 'below `if __name__ == "__main__":`' in output
-    assert "BrokenProcessPool: a worker exited during its start" in output
+    assert "StartError: otp.ProcessPool did not start" in output
+    assert "below `if __name__ == '__main__':`" in output
 
 
 SIMULATED = """
@@ -167,11 +174,3 @@ assert program.wait() == worker.exitcode == -9
 @other_systems
 def test_the_simulation_spawns_kills_and_removes(python):
     assert run(python, "-c", SIMULATED) == ""
-
-
-@on_linux
-@pytest.mark.parametrize("system", ["native"])
-def test_linux_never_imports_the_other_implementation(python):
-    use = "import otp, sys; otp.ProcessPoolExecutor(1); otp.ProcessPool(1).terminate()"
-
-    assert run(python, "-c", f"{use}; print('otp.tasks.portable' in sys.modules)") == "False\n"

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import otp
+from tests.otp.programs import run_python
 from tests.otp.tasks.forking import run
 from tests.support.errors import raises
 
@@ -129,39 +130,36 @@ def test_a_fork_during_the_start_of_a_node_does_not_keep_its_lifeline(run):
     """)
 
 
-def test_workers_keep_the_programs_descriptors_and_the_node_closes_them(run):
+def test_workers_keep_the_programs_descriptors(run):
     run("""
-        from pathlib import Path
-
         reader, writer = os.pipe()
-        os.dup2(writer, 200, inheritable=True)
         with Executor(1) as pool:
-            call(pool, os.write, 200, b"x")
-            template = call(pool, os.getppid)
-            node = Path(f"/proc/{template}/stat").read_text().split()[3]
-            assert "200" not in os.listdir(f"/proc/{node}/fd")
-        assert os.read(reader, 1) == b"x"
+            call(pool, os.write, writer, b"first")
+            crash(pool)
+            call(pool, os.write, writer, b" second")
+        assert os.read(reader, 100) == b"first second"
     """)
 
 
 def test_only_workers_have_the_programs_signal_handlers(run):
     run("""
         seen = shared.Value("i")
-        program = os.getpid()
+        forks = []
 
         def count(*_):
             seen.value += 1
 
         def signal_the_first_fork():
-            if os.getppid() == program:
+            if len(forks) == 1:  # the template
                 signal.raise_signal(signal.SIGWINCH)
 
         signal.signal(signal.SIGWINCH, count)
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGUSR1])
-        os.register_at_fork(after_in_child=signal_the_first_fork)
+        os.register_at_fork(before=lambda: forks.append(1), after_in_child=signal_the_first_fork)
         mask = partial(signal.pthread_sigmask, signal.SIG_BLOCK, ())
         with Executor(1) as pool:
+            crash(pool)
             os.kill(call(pool, os.getppid), signal.SIGWINCH)
             crash(pool)
             assert seen.value == 0
@@ -220,7 +218,7 @@ def test_only_the_program_collects_its_garbage(run):
                 self.cycle = self
 
             def __del__(self):
-                os.write(1, b"collected ")
+                os.write(1, b"program " if os.getpid() == program else b"fork ")
 
         program = os.getpid()
         os.register_at_fork(
@@ -233,7 +231,7 @@ def test_only_the_program_collects_its_garbage(run):
         gc.collect()
     """)
 
-    assert done.stdout == "collected "
+    assert done.stdout == "program " * 2  # one fork for the template, and one for the worker
 
 
 def test_a_worker_starts_as_a_process_of_multiprocessing(run):
@@ -252,25 +250,6 @@ def test_a_worker_starts_as_a_process_of_multiprocessing(run):
         assert (queue.get(), input()) == ("worker", "typed")
     """
     run(script, input="typed")
-
-
-@pytest.mark.parametrize("is_shared", [True, False])
-def test_a_shared_tensor_among_the_arguments_gets_one_notice(run, is_shared, tmp_path):
-    (tmp_path / "torch").mkdir()
-    storage = f"class TypedStorage:\n    def _is_shared(self): return {is_shared}"
-    (tmp_path / "torch/__init__.py").touch()
-    (tmp_path / "torch/storage.py").write_text(storage)
-    script = """
-        from torch.storage import TypedStorage
-
-        class Model:
-            def __init__(self):
-                self.weights = TypedStorage()
-
-        with Executor(1) as pool:
-            call(pool, len, [Model(), Model()])
-    """
-    assert run(script, is_quiet=False).stderr.count("shared tensor") == int(is_shared)
 
 
 def test_a_program_with_gevent_is_refused(run):
@@ -298,12 +277,10 @@ def test_the_warning_about_threads_leaves_no_process_if_it_is_an_error(run):
     assert run(script).stdout == "reaped\n"
 
 
-def test_other_modes_import_nothing_for_forks(run):
-    run("""
-        with otp.Executor(1, run_script=False) as pool:
-            call(pool, int)
-        assert "otp.zygote.template" not in sys.modules
-    """)
+def test_other_modes_import_nothing_for_forks():
+    use = "import otp, sys; otp.Executor(1, run_script=False).submit(int).result()"
+
+    assert run_python("-c", f"{use}; print('otp.pools.engine' in sys.modules)").stdout == "False\n"
 
 
 @pytest.mark.parametrize("fork", [True, False])

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from otp.tasks.held_locks import NOTICE
+from otp.pools.held_locks import NOTICE
 from tests.otp.tasks.forking import run
 
 __all__ = ["run"]
@@ -33,9 +33,9 @@ def test_a_crash_or_a_kill_costs_one_call(run):
 
 def test_a_timeout_shows_the_call_but_not_where_the_program_forked(run):
     script = """
-        from otp.core.system import stacks
+        from otp.pools import link
 
-        stacks.STEP_SECONDS = 10  # a busy machine must not get the stack of faulthandler
+        link.STACK_SECONDS = 10  # a busy machine must not get the stack of faulthandler
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         with Executor(1, call_timeout=1) as pool:
             assert "call_timeout" in str(pool.submit(hang).exception())
@@ -66,9 +66,9 @@ def test_a_killed_program_leaves_no_orphans(run, kill):
 
 def test_a_worker_waits_without_a_limit_for_its_threads_and_queues(run):
     run("""
-        from otp.client import start
+        from otp.pools import engine
 
-        start.STOP_SECONDS_MAX = 0.01
+        engine.EXIT_SECONDS_MAX = engine.KILL_DELAY_SECONDS = engine.INITIALIZER_SECONDS_MAX = 0.01
         queue = shared.Queue()
 
         def put_at_exit():
@@ -83,7 +83,7 @@ def test_a_worker_waits_without_a_limit_for_its_threads_and_queues(run):
             call(pool, work)
             pool.shutdown(wait=False)
             began.acquire()
-            time.sleep(5.5)  # longer than the usual `shutdown`
+            time.sleep(0.3)  # longer than each of the limits
             assert len(queue.get()) == 1_000_000
     """)
 
@@ -109,7 +109,9 @@ def test_the_exit_does_not_wait_for_the_calls_of_a_failed_thread(run):
     script = """
         pool = Executor(1)
         stuck = hanging(pool)
-        pool._thread.run_soon(lambda: 1 / 0)
+        engine = pool._ProcessPoolExecutor__engine
+        engine._step = lambda _: 1 / 0
+        engine._wake()
         assert isinstance(stuck.exception().__cause__, ZeroDivisionError)
     """
     run(script, is_quiet=False)
@@ -118,7 +120,7 @@ def test_the_exit_does_not_wait_for_the_calls_of_a_failed_thread(run):
 @pytest.mark.parametrize("code", [0, 1])
 def test_a_lock_that_a_dead_worker_held_gets_one_line_and_does_not_block_the_exit(run, code):
     script = f"""
-        from otp.tasks import held_locks
+        from otp.pools import held_locks
 
         held_locks.HELD_SECONDS_MAX = 0.1
         queue = shared.Queue()
@@ -140,7 +142,7 @@ def test_a_lock_that_a_dead_worker_held_gets_one_line_and_does_not_block_the_exi
 
 def test_a_waiting_reader_and_an_orderly_exit_get_no_such_line(run):
     run("""
-        from otp.tasks import held_locks
+        from otp.pools import held_locks
 
         held_locks.HELD_SECONDS_MAX = 0
         queue, lock = shared.Queue(), shared.Lock()
@@ -151,23 +153,30 @@ def test_a_waiting_reader_and_an_orderly_exit_get_no_such_line(run):
     """)
 
 
-def test_a_killed_template_breaks_the_pending_calls_and_the_next_one_forks_again(run):
-    script = """
-        from concurrent.futures.process import BrokenProcessPool
+def test_a_killed_template_fails_no_call_and_the_next_replacement_forks_again(run):
+    run("""
+        go = shared.Semaphore(0)
+
+        def wait():
+            began.release()
+            return go.acquire()
 
         def read():
             return stage
 
         with Executor(1) as pool:
+            crash(pool)
             template = call(pool, os.getppid)
-            pending = [hanging(pool), *(pool.submit(hang) for _ in range(4))]
+            running = hanging(pool, wait)
             os.kill(template, signal.SIGKILL)
-            errors = [future.exception() for future in pending]
-            assert {type(error) for error in errors} == {BrokenProcessPool}, errors
+            os.waitpid(template, 0)
+            go.release()
+            assert running.result()
+
             stage = "later"
+            crash(pool)
             assert call(pool, read) == "later"
-    """
-    assert "Traceback" not in run(script, is_quiet=False).stderr
+    """)
 
 
 @pytest.mark.parametrize(
@@ -212,7 +221,7 @@ def test_the_ctrl_c_of_a_terminal_interrupts_the_calls_and_leaves_the_pool_usabl
                 os.killpg(0, signal.SIGINT)
             except KeyboardInterrupt:
                 pass
-            assert isinstance(future.exception(), otp.TaskFailed)
+            assert isinstance(future.exception(), KeyboardInterrupt)
             assert cleaned.is_set()
             assert call(pool, abs, -1) == 1
     """
@@ -249,7 +258,7 @@ def test_ctrl_c_during_the_wait_at_the_end_of_the_block_kills_the_calls(run):
 
         pool = Executor(1)
         hanging(pool)
-        interrupt = patch("otp.tasks.open_streams.join", side_effect=KeyboardInterrupt)
+        interrupt = patch("otp.pools.engine.Engine.join", side_effect=KeyboardInterrupt)
         with interrupt, suppress(KeyboardInterrupt), pool:
             pass
     """)

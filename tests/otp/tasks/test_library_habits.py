@@ -132,7 +132,7 @@ def test_a_subclass_keeps_its_own_attributes_of_these_names(run):
 def test_each_hook_that_is_never_called_gets_one_line(run):
     script = """
         class Pool(otp.ProcessPool):
-            Process = _setup_queues = _map_async = _helper = print
+            _setup_queues = _map_async = _helper = print
 
         class Context(type(shared)):
             class Process(shared.Process):
@@ -148,10 +148,8 @@ def test_each_hook_that_is_never_called_gets_one_line(run):
     lines = run(script, is_quiet=False).stderr.splitlines()
 
     assert [line.split()[4].rstrip(";") for line in lines] == [
-        "Pool.Process",
         "Pool._setup_queues",
         "Pool._map_async",
-        "Context.Process",
         "Own._spawn_process",
     ]
 

@@ -47,7 +47,7 @@ def test_it_behaves_like_the_standard_pool(method, name):
 def test_it_keeps_its_own_promises(method, name):
     done = run("otp", method, name)
 
-    assert ("value of origin" in done.stderr) == (name == "fork_overrides_the_start_method")
+    assert bool(done.stderr) == ("failing" in name or "timeout" in name), done.stderr
 
 
 def test_a_crash_in_a_forked_pool_costs_one_item():

@@ -1,4 +1,4 @@
-"""`otp.ProcessPoolExecutor` stands in for the standard pool under "spawn"."""
+"""`otp.ProcessPoolExecutor` stands in for the standard pool."""
 
 import inspect
 import multiprocessing
@@ -68,8 +68,8 @@ def test_a_wrong_argument_raises_the_error_of_the_standard_pool(name, value, err
 @pytest.mark.long
 @pytest.mark.parametrize("stop", ["kill_workers", "terminate_workers"])
 def test_the_arguments_and_methods_take_effect(stop, tmp_path):
-    fork = multiprocessing.get_context("fork")
-    with otp.ProcessPoolExecutor(1, fork, os.chdir, (tmp_path,), max_tasks_per_child=1) as executor:
+    spawn = multiprocessing.get_context("spawn")
+    with otp.ProcessPoolExecutor(1, spawn, os.chdir, [tmp_path], max_tasks_per_child=1) as executor:
         assert executor.submit(os.getcwd).result() == str(tmp_path)
         assert executor.submit(os.getpid).result() != executor.submit(os.getpid).result()
         assert [*executor.map(abs, [-1, -2], buffersize=1)] == [1, 2]
@@ -96,7 +96,7 @@ if __name__ == "__main__":
     done = run_python("job.py", cwd=tmp_path)
 
     assert done.stdout.splitlines() == ["top level", "below the guard"] * 2
-    assert ["value of rate" in line for line in done.stderr.splitlines()] == [True, True]
+    assert done.stderr == ""
 
 
 @pytest.mark.long

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import pickle
 import subprocess
 import sys
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from otp.core import pickling
-from otp.core.pickled import Reduced
-from otp.core.reducers.older_receivers import reduce_newer
 from tests.otp.programs import run_python
 from tests.otp.tasks.test_script_state import run
 
@@ -484,14 +479,6 @@ with otp.Executor(1) as executor:
 assert find.call_count < 10, find.call_count
 """
     assert run_with_modules(program, tmp_path) == []
-
-
-def test_an_older_version_calls_the_older_function(monkeypatch: pytest.MonkeyPatch) -> None:
-    data = pickle.dumps(Reduced(*reduce_newer(max, (1, 2), older=partial(min, 1, 2))))
-    assert pickle.loads(data) == 2
-
-    monkeypatch.delattr(pickling, "call_newer")
-    assert pickle.loads(data) == 1
 
 
 SUBMODULES = """

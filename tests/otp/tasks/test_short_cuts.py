@@ -4,17 +4,11 @@ There are two known differences. The traceback of a result that cannot be pickle
 frames of `otp`, and the limit of recursion is reached a few frames earlier or later.
 """
 
-import json
-import os
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.otp.programs import run_python
-from tests.support.earlier import ROOT, code_of
 
 CASES = Path(__file__).with_name("short_cut_cases.py")
 SECONDS_MAX = 120
@@ -27,7 +21,7 @@ def observed(*arguments):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("mode", ["fork", "script", "variables"])
+@pytest.mark.parametrize("mode", ["script", "variables"])
 def test_a_program_observes_the_same_without_them(mode):
     lines, notices = observed(mode)
 
@@ -93,44 +87,3 @@ for one in function, cached, Reading, json.dumps:
     )
 
     assert done.returncode == 0, done.stderr
-
-
-UPGRADED = """
-import dataclasses, json, os, sys
-import otp
-import otp.core.script_variables  # as in a program that has already sent a function
-
-@dataclasses.dataclass
-class Reading:
-    value: int
-
-def read(number):
-    return Reading(number)
-
-os.rename(otp.__path__[0], "replaced")
-os.rename("upgrade", otp.__path__[0])
-from otp.tasks.chunks import ResultsFile, run_chunk
-from otp.worker.call import pack_call, unpack_result
-
-file = ResultsFile.create(".")
-run_chunk(read, file.path, otp.core.pickling.dumps([(1,), (2,)]))
-assert [unpack_result(one)[0] for one in file.read()] == [Reading(1), Reading(2)]
-pack_call(read, (1,), {}, otp.core.script.Snapshot(runs=otp.core.script.current().id))
-print(json.dumps("otp.tasks.result_pickler" in sys.modules))
-"""
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("commit", ["3b931fd4", "b2cae459"], ids=["0.7.0", "0.8.0"])
-def test_they_work_in_a_process_that_loads_them_after_an_upgrade_on_disk(tmp_path, commit):
-    installed = code_of(commit, tmp_path)
-    shutil.copytree(ROOT / "otp", tmp_path / "upgrade")
-
-    output = subprocess.check_output(
-        [sys.executable, "-c", UPGRADED],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(installed)},
-        timeout=SECONDS_MAX,
-    )
-
-    assert json.loads(output)

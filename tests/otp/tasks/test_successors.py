@@ -2,7 +2,7 @@
 
 import pytest
 
-from otp.tasks.places import NOTICE
+from otp.pools.engine import STUCK_SUCCESSOR as NOTICE
 from tests.otp.tasks.forking import run
 
 __all__ = ["run"]
@@ -13,9 +13,9 @@ NUMBERS = """
             return own.name, own._identity, os.environ["OTP_REPLICA"]
 """
 DEVICES = """
-        from otp.tasks import places, pool
+        from otp.pools import engine
 
-        places.INITIALIZER_SECONDS_MAX = pool.FIRST_SECONDS_MAX = 0.2
+        engine.INITIALIZER_SECONDS_MAX = 0.2
         devices = shared.SimpleQueue()
         devices.put(0)
         devices.put(1)
@@ -34,7 +34,7 @@ DEVICES = """
 """
 
 
-def test_a_recycled_worker_gets_a_new_number_and_a_crashed_one_does_not(run):
+def test_each_successor_gets_a_new_number_and_keeps_its_replica(run):
     script = """
         with otp.ProcessPool(1, maxtasksperchild=1, fork=True) as pool:
             for number in (1, 2, 3):
@@ -43,7 +43,7 @@ def test_a_recycled_worker_gets_a_new_number_and_a_crashed_one_does_not(run):
                 crashed = pool.apply_async(end, [0])
                 crashed.wait()
                 assert not crashed.successful()
-            assert pool.apply(who) == ("ForkPoolWorker-4", (4,), "0")
+            assert pool.apply(who) == ("ForkPoolWorker-6", (6,), "0")
     """
     run(NUMBERS + script)
 

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from otp.core import pickling
-from otp.tasks import variable_digests, variable_notice
+from otp.pools import variable_digests, variable_notice
 from tests.otp.programs import run_python, write
 from tests.support.errors import raises
 
@@ -195,7 +195,7 @@ def work(n):
 def main():
     global KEY
     KEY = settings.rate = config.RATE = "secret"
-    with otp.ProcessPoolExecutor(2, max_tasks_per_child=1) as pool:
+    with otp.Executor(2, run_script=True, max_tasks_per_child=1) as pool:
         [(*values, run_dir)] = set(pool.map(work, range(8), chunksize=2))
     print(*values, os.path.exists(run_dir))
 
@@ -206,7 +206,9 @@ if __name__ == "__main__":
 
 @pytest.mark.long
 @pytest.mark.parametrize("notices", ["1", "0"])
-def test_a_pool_prints_one_line_without_values(notices, tmp_path, monkeypatch):
+def test_an_executor_that_runs_the_script_prints_one_line_without_values(
+    notices, tmp_path, monkeypatch
+):
     monkeypatch.setenv("OTP_SCRIPT_NOTICES", notices)
     write(tmp_path, job_py=JOB, config_py=CONFIG)
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 import otp
 from otp.core.messages import KILLED, NORMAL
 from otp.core.requests import ProcessInfo, UpdateInfo
-from otp.core.states import LOOP_SECONDS
+from otp.core.status.states import LOOP_SECONDS
 from otp.supervisor.crashes import CrashHistory, Series
 from otp.telemetry.health import KINDS, Facts, judge
 from otp.testing import eventually
@@ -32,8 +32,7 @@ WEB = ProcessInfo("root/web", "program", "running", 7, "", 9, NOW - 1, "killed",
         ({"crashes": 2, "started": NOW - LOOP_SECONDS}, False),
         ({"crashes": 2, "started": 0.0, "status": "restarting"}, True),
         ({"crashes": 2, "status": "stopped"}, False),
-        ({"crashes": None}, True),
-        ({"crashes": None, "last_exit": "normal"}, False),
+        ({"crashes": None}, False),
     ],
 )
 def test_what_counts_as_a_crash_loop(fields, is_loop):

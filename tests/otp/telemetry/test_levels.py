@@ -6,10 +6,10 @@ from msgspec.structs import replace
 from otp.cluster.board import Board, Member
 from otp.cluster.reach import Reach
 from otp.cluster.status import judge_cluster
-from otp.core.cluster import ClusterView, NodeReport
 from otp.core.protocol.frames import LinesDropped
 from otp.core.requests import Certificates, Condition, Conditions, Metric, ProcessInfo
 from otp.core.tree import PerKeyConfig, WireChild, WireSupervisor
+from otp.core.views.cluster import ClusterView, NodeReport
 from otp.node.logger import DROPPED_SECONDS, DroppedLines
 from otp.telemetry.cluster_health import own_conditions
 from otp.telemetry.health import KINDS, LEVELS, Facts, assess

@@ -13,19 +13,20 @@ from functools import partial
 from types import SimpleNamespace
 
 from otp.core.loop.reactor import Timer
-from otp.core.messages import NORMAL, SHUTDOWN, Reason
+from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
 from otp.core.protocol.frames import NodeConfig
 from otp.core.protocol.release import Code, Project
 from otp.core.requests import Conditions
-from otp.core.states import is_down, is_in_crash_loop
+from otp.core.status.states import is_down, is_in_crash_loop
 from otp.node.wiring import Parts
 from otp.spec.diff import is_awaited
+from otp.supervisor.launcher import SKIP
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.spawner import ChildProcess, ProcessState
 from otp.supervisor.states import rows
 
 LATENCY = 0.01
-EVENTS_MAX = 1_000
+EVENTS_MAX = 2_000
 CRASH = Reason("crash", "injected")
 
 
@@ -97,7 +98,10 @@ def require_true_outcomes(updates):
 
 
 class FakeSpawner:
-    """A process becomes ready after a moment, unless `is_broken` says that it crashes."""
+    """A process becomes ready after a moment, unless `is_broken` says that it crashes.
+
+    The command of a `check` says how it ends: "good", "bad" or "hangs".
+    """
 
     run_dir = ""
     sockets = SimpleNamespace(users=())
@@ -106,6 +110,7 @@ class FakeSpawner:
     def __init__(self, reactor, listener):
         self.listener = listener
         self.processes = {}
+        self.checks = []
         self.is_broken = lambda process: False
         self._reactor = reactor
         self._serials = itertools.count(1)
@@ -121,13 +126,27 @@ class FakeSpawner:
         process = ChildProcess(serial, f"<c.{serial}@node>", address, spec, owner)
         process.control = object()  # None would mean that the spawn has failed
         self.processes[serial] = process
-        self._reactor.after(LATENCY, lambda: self._initialize(process))
+        if spec.kind == "probe":
+            self._check(process)
+        else:
+            self._reactor.after(LATENCY, lambda: self._initialize(process))
         return process, None
+
+    def _check(self, process):
+        self.checks.append(process.spec)
+        reason = {"good": NORMAL, "bad": CRASH, "hangs": None}[process.spec.command[0]]
+        if reason is not None:
+            self._reactor.after(LATENCY, lambda: self.exit(process, reason))
+
+    def kill(self, process):
+        self._reactor.after(LATENCY, lambda: self.exit(process, KILLED))
 
     def _initialize(self, process):
         if process.serial not in self.processes or not process.starting:
             return
-        if self.is_broken(process):
+        if process.spec.command == SKIP:
+            self.exit(process, NORMAL)
+        elif self.is_broken(process):
             self.exit(process, CRASH)
         elif is_awaited(process.spec):
             self.exit(process, NORMAL)

@@ -358,11 +358,11 @@ def starts_after_a_crash(setup, strategy, *, old_migration_fails):
 
 
 @pytest.mark.parametrize("setup", [migration(), WireSupervisor("setup", (migration(),), **PATIENT)])
-@pytest.mark.parametrize(("fails", "expected"), [(True, []), (False, ["v2"])])
-def test_a_single_crash_repeats_the_old_migration_unless_it_was_failing(setup, fails, expected):
+@pytest.mark.parametrize("fails", [True, False])
+def test_a_single_crash_never_repeats_the_old_migration_after_the_new_one(setup, fails):
     starts = starts_after_a_crash(setup, "one_for_all", old_migration_fails=fails)
 
-    assert [release for address, release in starts if address.endswith("migrate")] == expected
+    assert [release for address, release in starts if address.endswith("migrate")] == []
 
 
 def test_a_single_crash_behind_a_repaired_migration_still_restarts_the_later_children():
@@ -514,12 +514,10 @@ def test_the_last_line_names_the_failed_migration_that_a_crashed_child_waits_for
 
     info = node.run(requests.Deploy("during the outage"))
 
-    assert info.deploy.next_step == (
-        "the failed shop/app/migrate holds up shop/app/web; if it stays so, use `otp rollback`"
-    )
+    assert info.deploy.next_step.startswith("shop/app/migrate holds up shop/app/web; fix the cause")
 
 
-def test_the_last_line_names_the_failed_migration_that_stops_an_earlier_child():
+def test_a_rollback_gets_past_a_failed_migration_that_stops_an_earlier_child():
     node = Shop(nested(program("web"), migration(), strategy="one_for_all", **PATIENT))
     node.breaks("migrate", "start", releases=("v1", "v2"))
     [web] = node.processes
@@ -528,9 +526,9 @@ def test_the_last_line_names_the_failed_migration_that_stops_an_earlier_child():
 
     info = node.run(requests.Rollback("during the outage"))
 
-    assert info.deploy.next_step == (
-        "the failed shop/app/migrate holds up shop/app/web; see `otp logs shop/app/migrate`"
-    )
+    assert info.problem == ""
+    assert info.deploy.next_step == ""
+    assert node.running() == {"app/web": "v1"}
 
 
 def test_an_undo_does_not_claim_that_everything_runs_beside_a_failing_child():

@@ -1,9 +1,7 @@
 """Updates restart the members of a group, or name those that `group: false` leaves behind."""
 
 import itertools
-import pickle
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -13,8 +11,6 @@ from otp.core import requests
 from otp.core.messages import NORMAL
 from otp.core.tree import PerKeyConfig, UpdateConfig, WireChild, WireSupervisor
 from otp.spec.diff import digest, plan
-from otp.spec.encode import _update
-from otp.spec.tree import UpdateOptions
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
 from tests.otp.updates.test_sequences import actor
 
@@ -333,12 +329,3 @@ def test_a_dry_run_and_a_diff_list_the_members_that_would_follow(before):
     assert [(row.path, row.action) for row in rows] == [(path, "replace") for path in expected]
     changes = lines(old, new, plan(old, new))
     assert [line.path for line in changes if line.change == "restart"] == expected
-
-
-def test_a_tree_without_the_field_is_encoded_as_older_nodes_expect():
-    options = UpdateOptions(pause=1)
-    config = _update(options)
-    assert msgspec.to_builtins(config) == {"order": None, "stable_for": None, "pause": 1.0}
-    assert config.__reduce__() == (UpdateConfig, (None, None, 1.0))
-    assert b"group" not in pickle.dumps(options)
-    assert pickle.loads(pickle.dumps(GROUP)) == GROUP

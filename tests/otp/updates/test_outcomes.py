@@ -3,7 +3,7 @@
 import pytest
 
 from otp.core import requests
-from otp.core.states import LOOP_CRASHES
+from otp.core.status.states import LOOP_CRASHES
 from otp.core.tree import WireSupervisor
 from otp.updates.input_checks import InputChecks
 from tests.otp.updates.simulated_node import CRASH

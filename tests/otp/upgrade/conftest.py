@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from otp.client.run_dir import running
+from otp.client.nodes.run_dir import running
 from tests.otp.upgrade.shops import Shop
 
 

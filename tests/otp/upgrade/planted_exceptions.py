@@ -20,8 +20,10 @@ from pathlib import Path
 
 import psutil
 
+import otp
 from tests.otp.upgrade.rounds import Kill, Round, started_round
 from tests.otp.upgrade.shops import Shop
+from tests.support.versions import NEXT_VERSION
 
 STEPS = {
     "cli/upgrade.py": "",
@@ -35,6 +37,7 @@ STEPS = {
     "supervisor/sockets.py": "descriptors|inherit",
     "supervisor/spawner.py": "set_aside|hold_zygote|inherit|stop_aside|_take_back|announce",
     "upgrade/handover.py": "",
+    "upgrade/output.py": "",
     "upgrade/refusals.py": "",
     "upgrade/upgrader.py": "",
     "zygote/zygote.py": "_hold",
@@ -81,8 +84,8 @@ class Plants:
 
     def __init__(self, base: Path) -> None:
         shop = Shop(base)
-        self._old = shop.install("old", "1.0.0")
-        self._new = shop.install("new", "1.1.0")
+        self._old = shop.install("old", otp.__version__)
+        self._new = shop.install("new", NEXT_VERSION)
         for site in base.glob("*/lib/*/site-packages"):
             (site / "planter.py").write_text(PLANTER)
             for file, pattern in STEPS.items():

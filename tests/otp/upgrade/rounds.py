@@ -17,8 +17,8 @@ from unittest.mock import patch
 
 import psutil
 
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import RUNS_DIR, running
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import RUNS_DIR, running
 from otp.core.errors import OtpError
 from otp.core.requests import AwaitUpgrade, NodeInfo
 from otp.upgrade.upgrader import TRIAL_SECONDS

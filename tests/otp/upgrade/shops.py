@@ -14,6 +14,7 @@ import venv
 from pathlib import Path
 from typing import Any
 
+from otp.client.nodes.run_dir import running
 from tests.otp.programs import ROOT
 
 COMMAND_SECONDS_MAX = 90
@@ -49,6 +50,12 @@ class Worker(otp.Actor):
 
 def job():
     time.sleep(600)
+"""
+TIMER = """
+import atexit, signal
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.02, 0.02)
+atexit.register(signal.setitimer, signal.ITIMER_REAL, 0)
 """
 
 
@@ -95,6 +102,10 @@ class Shop:
         done = self.otp(*words, python=python, cwd=cwd)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
+
+    def run_dir(self) -> str:
+        (node,) = running()
+        return node.run_dir
 
     def rows(self) -> dict[str, dict[str, Any]]:
         return {row["path"]: row for row in json.loads(self.must("ps", "--json"))}

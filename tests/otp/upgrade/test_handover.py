@@ -10,13 +10,13 @@ from otp.upgrade.handover import FORMAT, Handover
 
 ADVICE = 'see "a record about a program" in docs/changing-code.md'
 OF_A_PROCESS = {
-    "carried over": "address os_pid path started_at wait_status",
+    "carried over": "address os_pid path started_at wait_status kill_reason exit_order",
     "made again from the tree": """
         serial pid spec owner declared folder links release health blocked_checks
         has_unsaved_code environ
     """,
     "refused, or only set while it starts or stops": """
-        state control no_resources last_order stop_command kill_reason exit_order kill_timer is_late
+        state control no_resources last_order stop_command kill_timer is_late
         logs_stack is_killed unkillable exit_counts is_draining defers_stop is_stop_due guard fence
     """,
     "reset": "orphans orphan",

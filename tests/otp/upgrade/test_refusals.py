@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -11,9 +12,9 @@ from msgspec.structs import replace
 import otp
 from otp.cli import upgrade
 from otp.cli.command import Failed
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import running
 from otp.client.projects.origin import OTP_VERSION, PYTHON_VERSION, Origin
-from otp.client.run_dir import running
 from otp.client.starting.upgradable import Launch, needing_restart, obstacle
 from otp.core.requests import Declared, StartChild
 from otp.core.tree import WireChild, WireSupervisor
@@ -22,6 +23,7 @@ from otp.testing import eventually
 from otp.upgrade.refusals import undeployed_code
 from tests.otp.upgrade.shops import APP, DB, SLEEP, WORKER
 from tests.support.ports import free_ports
+from tests.support.versions import DISTANT_VERSION, NEXT_VERSION, PREVIOUS_VERSION
 
 ORIGIN = Origin("/", (), sys.executable, PYTHON_VERSION, OTP_VERSION, source="supervisors.yaml")
 
@@ -36,10 +38,15 @@ def declared(origin, launch):
     [
         (replace(ORIGIN, source=""), None, "`ballot`"),
         (replace(ORIGIN, otp_version="0.8.0"), None, "otp 0.8.0"),
+        (replace(ORIGIN, otp_version=DISTANT_VERSION), Launch(), "more than one release"),
         (ORIGIN, Launch(format=1000), "cannot take over"),
         (ORIGIN, Launch(unsupported="cluster"), "`cluster`"),
         (ORIGIN, Launch(unsupported="isolation"), "`isolation`"),
-        (replace(ORIGIN, python="/python", otp_version="0.0.1"), Launch(), "`node.python`"),
+        (
+            replace(ORIGIN, python="/python", otp_version=PREVIOUS_VERSION),
+            Launch(),
+            "`node.python`",
+        ),
     ],
 )
 def test_some_nodes_need_a_restart(origin, launch, cause):
@@ -70,14 +77,16 @@ def test_some_options_need_a_restart(field):
 
 def test_mixed_releases():
     table = SimpleNamespace(current=SimpleNamespace(code=None), is_mixed=True)
-    supervisors = SimpleNamespace(releases=SimpleNamespace(link="", table=table))
-    assert undeployed_code(supervisors).needs_deploy
+    supervisors = SimpleNamespace(
+        releases=SimpleNamespace(link="", table=table), tree=WireSupervisor("shop", ())
+    )
+    assert undeployed_code(supervisors)().needs_deploy
 
 
 @pytest.mark.long
 def test_the_node_of_a_program(shop):
     with otp.start(otp.Supervisor("shop")):
-        assert "restart the node" in shop.refusal()
+        assert "restart the node" in shop.refusal("--name", "local")
 
 
 @pytest.mark.long
@@ -163,17 +172,17 @@ def test_deploy_and_upgrade_never_send_the_user_to_each_other(shop):
 @pytest.mark.long
 def test_an_earlier_version_needs_downgrade(shop):
     before = shop.run(DB)
-    old = shop.install("old", "0.0.1")
+    old = shop.install("old", PREVIOUS_VERSION)
 
     assert "--downgrade" in shop.refusal(python=old)
-    assert "now runs otp 0.0.1" in shop.must("upgrade", "--downgrade", python=old)
+    assert f"now runs otp {PREVIOUS_VERSION}" in shop.must("upgrade", "--downgrade", python=old)
     assert shop.pids() == before
 
 
 @pytest.mark.long
 def test_a_version_that_crashes_when_it_takes_a_program_back(shop):
     shop.run(DB)
-    new = shop.install("new", "99.0.0")
+    new = shop.install("new", NEXT_VERSION)
     planted = '        raise RuntimeError("planted")\n'
     shop.edit("new", "supervisor/spawner.py", r"(    def announce\(.*\n)", rf"\1{planted}")
 
@@ -232,3 +241,19 @@ def test_a_job_that_waits_for_its_random_delay(shop):
     shop.run("{id: job, command: ['true'], schedule: '* * * * *', random_delay: 59}")
     with closing(ControlConnection.of(running()[0].run_dir)) as control:
         eventually(lambda: "random_delay" in str(control.ask(upgrade.Upgrade())), within=200)
+
+
+@pytest.mark.long
+def test_sources_that_cannot_be_saved(shop):
+    shop.python = shop.install("old", "1.0.0")
+    shop.run(DB, WORKER)
+    new = shop.install("new", "1.0.0")
+    full = r"raise OSError(28, 'No space left on device')"
+    shop.edit("new", "releases/inputs.py", r"store\.write\(code\.file \+ _SUFFIX.*", full)
+    saved = {*Path(shop.run_dir()).glob("otp-code/*")}
+
+    message = shop.refusal(python=new)
+
+    assert "No space left on device; free some space there" in message
+    assert "restart" not in message
+    assert saved <= {*Path(shop.run_dir()).glob("otp-code/*")}

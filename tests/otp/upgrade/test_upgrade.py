@@ -14,9 +14,10 @@ import pytest
 
 import otp
 from otp.testing import eventually
-from tests.otp.upgrade.shops import APP, COMMAND_SECONDS_MAX, DB, SLEEP, WORKER
+from tests.otp.upgrade.shops import APP, COMMAND_SECONDS_MAX, DB, SLEEP, TIMER, WORKER
 from tests.support.ports import ports_in_a_row
 from tests.support.terminal import on_terminal
+from tests.support.versions import NEXT_VERSION
 
 SERVER = """
 import itertools, os, socket, threading, time
@@ -37,6 +38,20 @@ for number in itertools.count():
     os.write(1, b"%d\\n" % number)
     time.sleep(0.01)
 """
+
+
+@pytest.mark.long
+def test_the_number_of_otp_scale_outlasts_two_upgrades(shop):
+    shop.run("{id: worker, command: [sleep, '1000'], replicas: 1}")
+    shop.must("scale", "worker", "3")
+    before = shop.pids()
+
+    for _ in range(2):
+        shop.must("upgrade")
+        assert shop.pids() == before
+
+    shop.must("reload")
+    assert len(shop.pids()) == len(before) - 2
 
 
 def test_programs_keep_their_pids_sockets_and_output(shop, home):
@@ -183,7 +198,8 @@ def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root)
     assert done.returncode == 1
     assert "see `otp status` for the children that are down" in done.stderr
 
-    eventually(lambda: shop.rows()["shop/pool/1"]["status"] == "failed", within=COMMAND_SECONDS_MAX)
+    state = "failed" if "max_restarts" in root else "restarting"
+    eventually(lambda: shop.rows()["shop/pool/1"]["status"] == state, within=COMMAND_SECONDS_MAX)
     (shop.folder / "fault").unlink()
     if "max_restarts" in root:  # nothing retries them
         shop.must("upgrade")
@@ -242,7 +258,7 @@ def test_a_program_that_dies_between_the_versions_does_not_count_as_kept(shop):
     shop.python = shop.install("old", "1.0.0")
     new = shop.install("new", "1.1.0")
     kill = r"[os.kill(pid, 9) for pid in pids[:1]]; \g<0>"
-    shop.edit("old", "zygote/zygote.py", r"self\._send\(frames\.Hold\(\)\)", kill)
+    shop.edit("old", "zygote/zygote.py", r"self\._send\(Hold\(\)\)", kill)
     shop.run(DB, f"{{id: last, {SLEEP}}}")
 
     assert json.loads(shop.must("upgrade", "--json", python=new))["kept"] == 1
@@ -407,10 +423,10 @@ def test_a_program_that_is_stopped_during_an_upgrade_really_stops(shop):
 
 
 @contextmanager
-def old_version_stopping(shop, code=0):
+def old_version_stopping(shop, code=0, python=""):
     """Upgrades the node, whose last worker does not stop before the end of the block."""
     shop.write("hold", "")
-    with subprocess.Popen(shop.command("upgrade"), cwd=shop.folder) as command:
+    with subprocess.Popen(shop.command("upgrade", python=python), cwd=shop.folder) as command:
         try:
             eventually((shop.folder / "held").exists, within=COMMAND_SECONDS_MAX)
             yield
@@ -420,6 +436,27 @@ def old_version_stopping(shop, code=0):
 
 
 SLOW_TO_STOP = "{id: worker, start: 'app:Worker', shutdown: 100}"
+
+
+@pytest.mark.long
+def test_an_undone_upgrade_finishes_the_restart_of_a_group(shop):
+    shop.python = shop.install("old", "1.0.0")
+    shop.write("env", "WORD=stopped\n")
+    stop = "[sh, -c, 'echo $WORD >> said; kill $OTP_PID']"
+    web = f"{{id: web, {SLEEP}, env_file: env, stop_command: {stop}}}"
+    # With these probes, the new version handles the exit before its worker fails.
+    caches = [f"{{id: {id}, ready: {{after: 0.1s}}, {SLEEP}}}" for id in "ab"]
+    before = shop.run(DB, *caches, SLOW_TO_STOP, web, root="strategy: rest_for_one")
+    shop.write("fault", "init")
+
+    with old_version_stopping(shop, code=1, python=shop.install("new", "1.1.0")):
+        os.kill(before["shop/a"], signal.SIGKILL)
+
+    after = shop.pids()
+    assert after["shop/db"] == before["shop/db"]
+    assert after["shop/web"] not in (0, before["shop/web"])
+    assert (shop.folder / "said").read_text() == "stopped\n"
+    assert "stopping shop/web, since its group restarts" in shop.must("logs")
 
 
 @pytest.mark.long
@@ -433,8 +470,11 @@ def test_stops_and_starts_are_refused_while_the_old_version_shuts_down(shop):
             done = shop.otp(*words.split())
             assert done.returncode == 1
             assert "an upgrade is under way" in done.stderr
-        with otp.connect("shop") as node:
-            node.terminate_child("data", "db")  # as in a worker's `on_stop`, which must go on
+        with otp.connect("shop") as node, pytest.raises(otp.SupervisorError, match="an upgrade is"):
+            node.terminate_child("data", "db")
+        for words in ("deploy", "durable --backup backup.zip"):
+            said = shop.otp(*words.split()).stderr
+            assert f"otp {words.split()[0]}: an upgrade is under way; try again after it" in said
 
     assert shop.pids() == before
 
@@ -562,7 +602,9 @@ def test_a_pull_in_a_clone_inside_the_project_does_not_prevent_it(shop):
 def test_a_stop_of_the_node_does_not_wait_for_a_worker_that_hangs(shop):
     with begin_slow_upgrade(shop, TRAPS_TERM) as command:
         shop.must("stop", "--timeout", "60")  # less than the timeout of the upgrade
+        said = command.stderr.read().decode()
 
+    assert "the node was stopped during the upgrade, and its programs with it" in said
     assert (shop.folder / "term").exists()
     assert command.returncode == 1
 
@@ -610,8 +652,57 @@ def test_a_missing_library_gets_no_advice_that_an_upgrade_would_refuse(shop):
     shop.write("app.py", "import os, sys\nif 'new' in sys.prefix.split('/'): import absent\n" + APP)
     shop.must("deploy")
 
-    done = shop.otp("upgrade", python=shop.install("new", "99.0.0"))
+    done = shop.otp("upgrade", python=shop.install("new", NEXT_VERSION))
 
     assert done.returncode == 2
     assert "install it for" in done.stderr
     assert "under `node:`" not in done.stderr
+
+
+@pytest.mark.long
+def test_the_variables_of_the_node_keep_each_byte(shop, monkeypatch):
+    value = b"first\r\nsecond\xff\r"
+    monkeypatch.setitem(os.environb, b"KEY", value)
+    shop.run(DB)
+    monkeypatch.delitem(os.environb, b"KEY")
+
+    shop.must("upgrade")
+    shop.must("exec", "db", "--", "sh", "-c", 'printf %s "$KEY" > seen')
+
+    assert (shop.folder / "seen").read_bytes() == value
+
+
+@pytest.mark.long
+def test_a_timer_from_an_import_does_not_kill_the_zygote(shop):
+    shop.write("app.py", APP + TIMER)
+    before = shop.run(DB, WORKER)
+
+    shop.must("upgrade")
+
+    assert shop.pids() == before
+
+
+@pytest.mark.long
+def test_a_command_that_another_upgrade_overtakes_says_so(shop):
+    shop.write(
+        "wait.py",
+        """
+        import os, sys, time
+        if "otp.cli.upgrade_job" in sys.orig_argv and os.path.exists("first"):
+            os.rename("first", "waiting")
+            while os.path.exists("waiting"):
+                time.sleep(0.02)
+        """,
+    )
+    shop.run(DB, node="preload: [wait]")
+    shop.write("first", "")
+
+    with subprocess.Popen(shop.command("upgrade"), cwd=shop.folder, stderr=subprocess.PIPE) as slow:
+        try:
+            eventually((shop.folder / "waiting").exists, within=COMMAND_SECONDS_MAX)
+            shop.must("upgrade")
+        finally:
+            (shop.folder / "waiting").unlink(missing_ok=True)
+        said = slow.stderr.read().decode()
+
+    assert "another upgrade is under way, or has just ended; nothing was changed" in said

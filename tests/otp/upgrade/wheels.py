@@ -12,9 +12,10 @@ import pytest
 
 from tests.otp.programs import ROOT
 from tests.support.earlier import git
+from tests.support.versions import LATER_PATCH
 
 DOWNLOAD_SECONDS_MAX = 420
-LATER_VERSION = "99.0.0"
+LATER_VERSION = LATER_PATCH  # so that the previous release may talk to it too
 OLDER_PYTHON = "3.14"
 OLDER_RELEASE = "b02f575b"
 """0.9.0, the last release for that Python."""

@@ -28,6 +28,7 @@ from otp.core.protocol.frames import (
     MONITOR,
     MSGPACK,
     REPLY,
+    STALLED,
     SYSTEM,
     UNLINK,
     Envelope,
@@ -387,6 +388,18 @@ def test_a_suspended_worker_handles_only_system_messages_even_if_its_mailbox_is_
     me.wait()
     me.mailbox.resume()
     assert kinds(me) == [(CALL, 5), (CALL, 1), (CALL, 3)]
+
+
+@pytest.mark.parametrize("is_suspended", [False, True])
+def test_the_mailroom_s_query_does_not_count_as_a_waiting_message(
+    world: World, is_suspended: bool
+) -> None:
+    me = world.process
+    if is_suspended:
+        me.mailbox.suspend()
+    me.receive(Envelope(CAST, "", "", 0, body=b"12345"))
+    me.receive(Envelope(STALLED, "", "", 1, codec=SYSTEM))
+    assert me.mailbox.waiting() == (1, 5 + mailbox.ENVELOPE_BYTES)
 
 
 def test_infinite_timeouts(world: World) -> None:

@@ -2,9 +2,7 @@
 
 import logging
 import os
-import pickle
 
-import msgspec
 import pytest
 
 import otp
@@ -65,17 +63,3 @@ def test_fork_on_a_program_is_one_error(fork):
     with pytest.raises(otp.SpecError, match=r"a\.fork") as caught:
         check(otp.Supervisor("r", [otp.ChildSpec("a", command=["true"], fork=fork)]))
     assert len(caught.value.problems) == 1
-
-
-def test_pickles_have_the_new_fields_only_if_they_are_set():
-    assert b"fork" not in pickle.dumps(otp.ChildSpec("a"))
-    assert otp.ChildStarted("a", 1.0).__reduce__()[1] == ("a", 1.0, 0, 0)
-    for value in (otp.ChildSpec("a", fork=False), otp.ChildStarted("a", 1.0, start_method="fork")):
-        assert pickle.loads(pickle.dumps(value)) == value
-
-
-def test_an_older_version_loads_the_pickled_report_of_a_worker(monkeypatch):
-    pickled = pickle.dumps(otp.ChildStarted("a", 1.0, 7, start_method="fork"))
-    older = msgspec.defstruct("ChildStarted", ["path", "at", "pid", "restarts"], tag=True)
-    monkeypatch.setattr("otp.core.reports.ChildStarted", older)
-    assert pickle.loads(pickled) == older("a", 1.0, 7, 0)

@@ -22,6 +22,9 @@ the function that needs it. Add it to this list only if every worker needs it.
 """
 # ctypes, inspect and traceback import these.
 LIBRARIES += " annotationlib codeop copy dataclasses sysconfig threading"
+# The modules that serve a first call are preloaded, so that an installation in place cannot
+# keep a worker from restarting.
+LIBRARIES += " contextvars"
 LIBRARIES += " fcntl grp ntpath pathlib pwd"
 
 

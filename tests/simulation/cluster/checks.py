@@ -7,7 +7,7 @@ from collections import Counter
 
 from otp.core import requests
 from otp.core.protocol.key_slots import slot_of
-from otp.core.states import is_down
+from otp.core.status.states import is_down
 from otp.core.tree import WireChild, walk
 
 SINGLETONS = ("beat", "extra", "group/leaf", "team", "rooms", "job")

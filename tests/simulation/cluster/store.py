@@ -38,7 +38,7 @@ NO_DELAY = Link()
 
 
 class NeverYields(Rule):
-    """Competes for every write, as version 0.5.0 does."""
+    """Competes for every write, whoever has the turn."""
 
     def _pause_for_others(self, board, proposal, now):
         return 0.0

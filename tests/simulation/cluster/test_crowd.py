@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from otp.core.cluster import NodeReport
+from otp.core.views.cluster import NodeReport
 from tests.simulation.cluster.crowd import Crowd, etcd, pods, run_crowd
 from tests.simulation.cluster.store import Link
 

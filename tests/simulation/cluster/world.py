@@ -14,7 +14,6 @@ import msgspec
 
 from otp.cluster.board import Board
 from otp.core import requests
-from otp.core.cluster import NodeReport
 from otp.core.messages import NORMAL
 from otp.core.protocol.frames import Failure
 from otp.core.tree import (
@@ -26,6 +25,7 @@ from otp.core.tree import (
     WireSupervisor,
     walk,
 )
+from otp.core.views.cluster import NodeReport
 from otp.spec.diff import digest
 from otp.spec.replicas import expanded
 from tests.otp.updates.simulated_node import CRASH, FakeReactor, ignore

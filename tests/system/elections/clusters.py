@@ -163,7 +163,8 @@ class RealCluster(AnyCluster):
         packages += filter(None, [os.environ.get("PYTHONPATH")])
         self._process = subprocess.Popen(
             [
-                *(sys.executable, "-m", "ballot", "cluster", *(() if web else ("--no-web",))),
+                *(sys.executable, "-m", "ballot", "cluster", "--temporary", "--list-votes"),
+                *(() if web else ("--no-web",)),
                 *("--run-dir", str(self._runs), "--base-port", str(port)),
             ],
             env={**os.environ, **environ, "PYTHONPATH": os.pathsep.join(packages)},

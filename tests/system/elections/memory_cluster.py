@@ -50,7 +50,14 @@ class MemoryCluster(AnyCluster, Cluster):
 
     def __init__(self, folder: Path) -> None:
         port = ports_in_a_row(HOST_NODES_AND_SITES)
-        Cluster.__init__(self, base_port=port, run_dir=folder / "runs", web=True, other_ports=True)
+        Cluster.__init__(
+            self,
+            base_port=port,
+            run_dir=folder / "runs",
+            web=True,
+            list_votes=True,
+            other_ports=True,
+        )
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="sites", daemon=True)
         self._running: dict[str, AsyncExitStack] = {}
@@ -69,7 +76,6 @@ class MemoryCluster(AnyCluster, Cluster):
         create_token(self.run_dir)
         self.token = read_token(self.run_dir / TOKEN_NAME)
         (self.run_dir / "authkey").touch()
-        self._write_node_files()
         self._nodes = MemoryNodes(self.nodes, self.sockets, self.token)
         self.sites = Sites(self._site_addresses)
         (self.run_dir / READY).write_text(str(self.base_port))

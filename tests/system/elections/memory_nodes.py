@@ -46,7 +46,7 @@ from tests.ballot.actors.memory_writer import MemoryWriter
 STOP_POLL_SECONDS = 0.1
 
 _FOR_COPIES = r.ClientRequest | GetCopy | r.GetLog
-_FOR_NODES = GetChanges | r.GetKnownRecords | r.GetNodeLogs | r.GetNodeInfo | Nodes
+_FOR_NODES = GetChanges | r.GetKnownRecords | r.GetLogKeys | r.GetNodeLogs | r.GetNodeInfo | Nodes
 _decode, _decode_cast = codec.Decoder(_FOR_COPIES | _FOR_NODES), codec.Decoder(StartCopy)
 
 
@@ -182,6 +182,9 @@ class MemoryNodes:
                 return self._changes(since)
             case r.GetKnownRecords():
                 return self._changes(0)
+            case r.GetLogKeys(wanted):
+                held = [key for key, each in self.elections.items() if node in each.record.members]
+                return [key for key in held if wanted in ("", key)]
             case r.GetNodeLogs():
                 return [
                     r.NodeLog(key, node, "copy", each.writer.state().last, 0, (), 1, 0, voter=True)

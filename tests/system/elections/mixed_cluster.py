@@ -1,4 +1,4 @@
-"""The fixtures for a cluster whose nodes run either an earlier commit or today's code."""
+"""The fixtures for a cluster whose nodes run either the previous release or today's code."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ import sys
 import tempfile
 import uuid
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 import otp
+from ballot.cluster.node import EARLIER_MEMORY_DIR, load_node, take_over_copies
 from ballot.requests import MANAGER, GetNodeInfo
-from tests.support.earlier import code_of
+from tests.support.earlier import PREVIOUS_RELEASE, code_of
 from tests.support.orphans import MARK
 from tests.support.ports import ports_in_a_row
 from tests.system.elections.clusters import SECONDS_MAX, wait_for_nodes
 from tests.system.power.processes import kill_marked
 
 ROOT = Path(__file__).resolve().parents[3]
-EARLIER = "dcb899b7bc3d732e8f88a787235941e8bee00c62"
-"""Its messages, records and copies are those that later versions must understand."""
 NODES = ["CA-A-1", "CA-B-1", "MI-A-1", "NY-A-1", "TX-A-1"]
 REBOOTED = NODES[0]
 """It loses its copy when it is replaced. As the first, it gets the log from the other version."""
@@ -37,7 +37,6 @@ authkey_file: authkey
 token_file: token
 records_file: {records}
 disk_dir: disk
-memory_dir: memory
 socket_dir: s
 log: none
 """
@@ -45,14 +44,15 @@ log: none
 
 @pytest.fixture
 def earlier(tmp_path: Path) -> Path:
-    """A folder with the code of the earlier commit."""
-    return code_of(EARLIER, tmp_path)
+    """A folder with the code of the previous release."""
+    return code_of(PREVIOUS_RELEASE, tmp_path)
 
 
 class MixedCluster:
     """Five nodes. Each runs the code of a folder, and keeps its data when that changes."""
 
     nodes = NODES
+    more_fields = "memory_dir: memory\n"
 
     def __init__(self, folder: Path, records: Path) -> None:
         self._folder = folder
@@ -61,9 +61,9 @@ class MixedCluster:
         for name, text in (("token", TOKEN), ("authkey", "a secret that all five nodes share")):
             (folder / name).touch(0o600)
             (folder / name).write_text(text)
-        for port, name in enumerate(NODES, ports_in_a_row(len(NODES))):
+        for port, name in enumerate(self.nodes, ports_in_a_row(len(self.nodes))):
             text = NODE_FILE.format(name=name, port=port, records=records)
-            (folder / f"{name}.yaml").write_text(text)
+            (folder / f"{name}.yaml").write_text(text + self.more_fields)
 
     def socket_dir(self, node: str) -> str:
         return str(self._folder / "s" / node)
@@ -114,6 +114,32 @@ class MixedCluster:
 
     def close(self) -> None:
         self.stop(*self._processes)
+
+
+class DefaultNodes(MixedCluster):
+    """Five nodes without a `memory_dir`, so earlier code puts their copies into /dev/shm."""
+
+    more_fields = ""
+
+    def __init__(self, folder: Path) -> None:
+        if EARLIER_MEMORY_DIR.exists() and not os.access(EARLIER_MEMORY_DIR, os.W_OK):
+            pytest.skip(f"another user has {EARLIER_MEMORY_DIR}")
+        unique = uuid.uuid4().hex[:6].upper()  # all nodes of this machine share that folder
+        self.nodes = [name.replace("-", f"{unique}-", 1) for name in NODES]
+        self.in_ram = [EARLIER_MEMORY_DIR / name for name in self.nodes]
+        super().__init__(folder, folder / "records.sqlite")
+
+    def take_over_copies(self) -> None:
+        """Does what today's nodes do first."""
+        for name in self.nodes:
+            take_over_copies(load_node(self._folder / f"{name}.yaml"))
+
+    def close(self) -> None:
+        self.kill()
+        for folder in self.in_ram:
+            shutil.rmtree(folder, ignore_errors=True)
+        with suppress(OSError):
+            EARLIER_MEMORY_DIR.rmdir()
 
 
 @pytest.fixture

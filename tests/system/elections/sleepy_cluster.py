@@ -27,6 +27,7 @@ class SleepyCluster(AnyCluster, Cluster):
             base_port=ports_in_a_row(HOST_NODES_AND_SITES),
             run_dir=folder / "runs",
             web=web,
+            list_votes=True,
             other_ports=True,
             sleep_after=0,
             sleep_idle=1,

@@ -167,18 +167,3 @@ def test_unknown_elections_and_nodes_are_named(ballot: Ballot) -> None:
     assert "there is no election 'x/y'" in refused(ballot("status", "x/y"))
     assert "there is no election 'x/y'; create it first" in refused(ballot("open", "x/y"))
     assert "there is no election 'x/y'" in refused(ballot("move", "x/y", "MI-A-1"))
-
-
-@IN_MEMORY
-def test_create_warns_of_a_quorum_without_effect(ballot: Ballot, tmp_path: Path) -> None:
-    file = tmp_path / "board.yaml"
-    board = "title: Board\nmethod: plurality\ncandidates: {a: Ann, b: Bo}\n"
-    file.write_text(f"key: lake/unused\n{board}rules: {{quorum: 5}}\n")
-    created = ballot("create", str(file))
-    assert created.returncode == 0
-    assert created.stderr.count("The quorum of 5 has no effect") == 1
-    assert "min_turnout" in created.stderr
-
-    file.write_text(f"key: lake/turnout\n{board}rules: {{min_turnout: 5 members}}\n")
-    created = ballot("create", str(file))
-    assert (created.returncode, created.stderr) == (0, "")

@@ -38,7 +38,9 @@ def test_a_full_disk_is_reported_and_delays_nothing(
         with closing(sqlite3.connect(disk / "local.sqlite")) as db:
             return int(db.execute("SELECT count(*) FROM entries").fetchone()[0])
 
-    journal = otp.ChildSpec("journal", Journal, args={"folder": str(disk), "data_dir": str(ram)})
+    journal = otp.ChildSpec(
+        "journal", Journal, args={"folder": str(disk), "copies_dir": str(ram / "local")}
+    )
     node = otp_start(otp.Supervisor("root", children=[journal]))
     store = Store(ram / "local" / "here~1", key=KEY)
 
@@ -61,7 +63,7 @@ def test_a_full_disk_is_reported_and_delays_nothing(
     pid = next(info.pid for info in node.processes() if info.path.endswith("journal"))
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (SMALL, resource.RLIM_INFINITY))
     commit(b"b" * SMALL)
-    eventually(lambda: printed("elections continue, but a power failure would lose ballots"))
+    eventually(lambda: printed("elections continue, but losing three copies would lose ballots"))
     commit(b"c")
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
     eventually(lambda: printed("all entries are saved to disk again"))

@@ -134,7 +134,7 @@ def test_a_vote_of_members_from_its_file_to_its_results(
     done(ballot("export", f"{key}-2", folder))
     counted = json.loads(done(run("count", "--json", folder)))
     assert {**counted, "rounds": []} == results[f"{key}-2"]
-    done(ballot("certify", key))
+    assert "removed the codes" in ballot("certify", key).stderr
 
 
 @IN_MEMORY
@@ -176,7 +176,7 @@ def test_create_continues_after_an_interruption(
     assert all({name: after[name] for name in before} == before for before in codes)
     done(cluster.ballot("open", key))
     done(cluster.ballot("cast", f"{key}-2", "--credential", after["dan@x.org"]["code"], "no"))
-    done(cluster.ballot("void", key))
+    assert cluster.ballot("void", key).returncode == 0
     assert "voided, not sealed" in refused(cluster.ballot("open", key))
 
 
@@ -250,16 +250,19 @@ def test_nodes_and_sites_tell_what_they_can_do(cluster: RealCluster) -> None:
     assert versions == dict.fromkeys(cluster.sites.urls, otp.__version__)
 
 
-@IN_MEMORY
-def test_create_warns_that_none_of_the_above_wins_only_one_seat(
-    cluster: AnyCluster, tmp_path: Path
+@pytest.mark.long
+@SHARED_NODES
+def test_a_script_sees_the_accents_of_a_list_in_windows_1252(
+    cluster: RealCluster, tmp_path: Path
 ) -> None:
-    (tmp_path / "board.yaml").write_text(
-        "key: lake/seats\ntitle: Board\nmethod: approval\nseats: 2\n"
-        "candidates: {a: Ann, b: Bo, x: {name: Start again, none_of_the_above: true}}\n"
-    )
+    file = paper(tmp_path, "accents")
+    (tmp_path / "members.csv").write_text(MEMBERS, encoding="cp1252")
+    (tmp_path / "late.csv").write_text("Name,Email\nRené,rene@x.org\n", encoding="cp1252")
 
-    created = cluster.ballot("create", str(tmp_path / "board.yaml"))
+    created = cluster.ballot("create", file)
+    added = cluster.ballot("add-voters", "lake/accents", str(tmp_path / "late.csv"))
 
-    assert created.returncode == 0
-    assert "“Start again” counts as a candidate, so it can win only one seat" in created.stderr
+    assert "check the accents in “Zoë”" in created.stderr
+    assert "check the accents in “René”" in added.stderr
+    assert links(tmp_path)["zoe@x.org"]["Name"] == "Zoë"
+    assert links(tmp_path)["rene@x.org"]["Name"] == "René"

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -30,7 +28,6 @@ from ballot.requests import (
     MANAGER,
     GetKnownRecords,
     GetLog,
-    MaySleep,
     Outcome,
     Projected,
     copy_address,
@@ -49,15 +46,11 @@ from otp.replication.messages import Record
 from otp.testing import eventually
 from tests.support.ports import ports_in_a_row
 from tests.system.elections.clusters import NODES_AND_HOST, SECONDS_MAX, wait_for_nodes
-from tests.system.elections.mixed_cluster import ROOT, TOKEN, MixedCluster, earlier, mixed
 from tests.system.elections.polls import Poll
-
-__all__ = ["earlier", "mixed"]  # fixtures
 
 pytestmark = pytest.mark.long
 
 BALLOTS = 3
-REFUSALS = 20
 
 
 @pytest.fixture(autouse=True)
@@ -317,32 +310,3 @@ def test_a_command_right_after_a_power_failure_needs_no_recovery(
     with started(tmp_path) as sleeper.cluster:
         wait_for_nodes(sleeper.cluster)
         assert isinstance(sleeper.ask(OpenElection, node), Recorded)
-
-
-def test_no_election_sleeps_while_a_node_is_older(earlier: Path, mixed: MixedCluster) -> None:
-    def upgrade(*names: str) -> None:
-        for name in names:
-            with (mixed._folder / f"{name}.yaml").open("a") as file:
-                file.write("sleep_after: 0\nsleep_idle: 0.5\n")
-
-    def record() -> Any:
-        return sleeper.call(writer, COORDINATION, ReadRecord(sleeper.key))
-
-    def refuses() -> bool:
-        """Asks several times, since a manager also refuses until it knows all levels."""
-        assert sleeper.call(writer, MANAGER, MaySleep(sleeper.key)) is None
-        return next(refusals) > REFUSALS
-
-    sleeper, refusals = Sleeper(mixed, "lake/site", TOKEN), itertools.count()
-    writer, *_, older = sleeper.poll.members
-    newer = [node for node in mixed.nodes if node != older]
-    upgrade(*newer)
-    with patch("tests.system.elections.mixed_cluster.wait_for_nodes"):  # it waits for all five
-        mixed.start(earlier, older)
-    mixed.start(ROOT, *newer)
-    assert isinstance(sleeper.close().ask(ValidateElection), Recorded)
-    eventually(refuses, within=SECONDS_MAX)
-    assert record().asleep is None
-    upgrade(older)
-    mixed.replace(older, ROOT)
-    eventually(lambda: record().asleep, within=SECONDS_MAX, ignoring=RETRYABLE)

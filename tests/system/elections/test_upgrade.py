@@ -1,4 +1,4 @@
-"""Nodes of an earlier commit and of this one in one cluster, while people vote."""
+"""Nodes of the previous release and of this code in one cluster, while people vote."""
 
 from __future__ import annotations
 
@@ -51,7 +51,6 @@ def test_nodes_are_upgraded_one_by_one_and_back_while_people_vote(
     """Each node is the writer when it stops. So both versions take over, hand over and follow."""
     mixed.start(earlier, *NODES)
     earlier_level = mixed.level(NODES[0])
-    assert earlier_level < LEVEL
 
     async def vote() -> None:
         cluster: Any = mixed

@@ -10,7 +10,7 @@ import ballot.cli
 import otp
 from ballot.cluster.embedded import running_clusters
 from ballot.server.folder import announce
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.client.service import state_folders, systemd_unit
 from otp.core.system.file_systems import not_utf8
 

@@ -12,8 +12,9 @@ import msgspec
 import pytest
 
 import otp
+from otp.client.control.updates import carry_out, new_update
 from otp.core.network.transport import FRAME_BYTES_MAX
-from otp.core.requests import ChildInfo, GetDeclared, Reload, StartChild, StartDynamic
+from otp.core.requests import ChildInfo, GetDeclared, StartChild, StartDynamic
 from otp.core.tree import LogFile, WireChild, WireSupervisor
 from otp.spec.diff import digest
 from otp.testing import Start, eventually
@@ -363,7 +364,8 @@ def test_new_children_need_a_valid_name(node: otp.Node, name: str) -> None:
         with pytest.raises(otp.SupervisorError, match="is not a valid"):
             node.call(to, request)
     new = msgspec.structs.replace(tree, children=(*tree.children, pool))
-    assert "is not a valid id" in node.control.ask(Reload(new, digest(tree))).problem
+    end = carry_out(node.control, new_update(tree=new, seen=digest(tree)), 60)
+    assert "is not a valid id" in end.problem
 
 
 @pytest.mark.long

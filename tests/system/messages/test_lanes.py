@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import otp
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.testing import Start, eventually
 from tests.support.gate import Gate
 from tests.system import workers as w

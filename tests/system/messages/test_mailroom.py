@@ -21,7 +21,7 @@ import pytest
 
 import otp
 from otp.client.client import Client as Caller
-from otp.client.run_dir import socket_in
+from otp.client.nodes.run_dir import socket_in
 from otp.core.codec import decode_envelope, encode
 from otp.core.protocol.frames import (
     CALL,

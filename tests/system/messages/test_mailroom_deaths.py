@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.client.expect import Wanted
+from otp.client.nodes.expect import Wanted
 from otp.node.services import RESTARTS_MAX
 from otp.testing import Start, eventually
 from tests.system import workers as w

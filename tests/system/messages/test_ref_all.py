@@ -11,7 +11,10 @@ from pathlib import Path
 import pytest
 
 import otp
+from otp.core.requests import PlacesOf, Whereis
 from otp.testing import eventually
+from otp.worker.all_handles import Round
+from otp.worker.handles import HandleOwner
 from tests.otp.programs import run_otp
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.messages.all_workers import Account, AsyncModel, Model
@@ -77,7 +80,9 @@ def test_a_failure_has_the_results_of_the_others(node):
         every(node).fail_at("models/1")
 
     failed = pickle.loads(pickle.dumps(caught.value))
-    assert str(failed) == "call Model.fail_at failed for models/1 (KeyError); 2 succeeded"
+    assert str(failed) == (
+        "call Model.fail_at failed for models/1 (KeyError); 2 succeeded; models/1: 'models/1'"
+    )
     assert failed.results == {"models/0": "fine", "models/2": "fine"}
     assert kinds(failed.errors) == {"models/1": "KeyError"}
     answers = every(node, return_exceptions=True).fail_at("models/1")
@@ -301,3 +306,52 @@ def test_ctrl_c_leaves_the_node_usable(otp_start, gate, threads):
     gate.open()
 
     assert every(node).state() == {to: [1, 1] for to in MODELS}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("to", ["the-one", "pool"])
+def test_it_waits_for_a_successor(otp_start, gate, threads, tmp_path, monkeypatch, to):
+    app = tmp_path / "release" / "successor_app.py"
+    app.parent.mkdir()
+    app.write_text(f"from {Model.__module__} import Model\nclass Slow(Model): pass\n")
+    monkeypatch.syspath_prepend(app.parent)
+    fields = {"args": {"slow_start": gate}, "update": {"order": "start_first"}}
+    child = otp.ChildSpec("one", "successor_app:Slow", name="the-one", **fields)
+    if to == "pool":
+        child = otp.Pool("pool", "successor_app:Slow", size=1, **fields)
+    node = otp_start(otp.Supervisor("root", [child]), release=str(app.parent))
+    Path(gate.folder, "slow").touch()
+    restart = threads.submit(node.restart, child.id, rolling=True, new_code=True)
+    gate.arrived()
+
+    try:
+        early = every(node, to, timeout=0.3, return_exceptions=True).load(2)
+        call = threads.submit(every(node, to).load, 3)
+    finally:
+        gate.open()
+    restart.result(PATIENCE_SECONDS)
+
+    assert [isinstance(error, otp.CallTimeout) for error in early.values()] == [True]
+    assert [*call.result(PATIENCE_SECONDS).values()] == [1]
+    assert [*every(node, to).state().values()] == [[3, 1]]
+
+
+@pytest.mark.parametrize("lost", [PlacesOf, Whereis])
+def test_it_asks_again_if_the_connection_is_lost_before_any_call(lost):
+    losses = [otp.Disconnected(what="call", to="node")]
+
+    async def call(to, request, timeout):
+        if isinstance(request, lost) and losses:
+            raise losses.pop()
+        return ["one"] if isinstance(request, PlacesOf) else "<c.1@a>"
+
+    async def send(owner, to, seconds):
+        return "done"
+
+    async def pause(seconds):
+        pass
+
+    owner = HandleOwner(call, None, pause, None)
+    round_ = Round("call load", "one", send, PATIENCE_SECONDS)
+
+    assert asyncio.run(round_.wait(owner, return_exceptions=False)) == {"one": "done"}

@@ -11,7 +11,7 @@ import pytest
 
 import otp
 from otp.testing import eventually
-from tests.support.earlier import ROOT, code_of
+from tests.support.earlier import PREVIOUS_RELEASE, ROOT, code_of
 from tests.support.ports import free_ports
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.messages.all_workers import Base, Model
@@ -20,8 +20,6 @@ from tests.system.messages.test_ref_all import every, kinds
 from tests.system.messages.test_two_nodes import Cluster
 
 pytestmark = pytest.mark.long
-
-WITHOUT_REF_ALL = "b2cae459"  # 0.8.0
 
 
 def tree(cls=Model):
@@ -137,12 +135,12 @@ def test_a_node_that_has_not_discovered_the_others_does_not_pass_for_all(cluster
 
 @contextmanager
 def released_node(cluster, folder):
-    """Runs node b with the code of 0.8.0."""
+    """Runs node b with the code of the previous release."""
     options = f"name: b, listen: '{cluster.peers['b']}', peers: {cluster.peers}"
     child = f"{{id: models, start: '{Base.__module__}:Base', pool: {{size: 2}}}}"
     node = f"{options}, authkey_file: '{cluster._key}', run_dir: '{folder}/b'"
     (folder / "b.yaml").write_text(f"id: root\nnode: {{{node}}}\nchildren: [{child}]")
-    code = code_of(WITHOUT_REF_ALL, folder)
+    code = code_of(PREVIOUS_RELEASE, folder)
     (code / "tests").symlink_to(ROOT / "tests")
     command = [sys.executable, "-m", "otp", "run", folder / "b.yaml"]
     environ = os.environ | {"PYTHONPATH": str(code), "OTP_RUNS_DIR": f"{folder}/runs"}
@@ -156,10 +154,9 @@ def released_node(cluster, folder):
             process.terminate()
 
 
-def test_a_peer_with_the_last_release_answers_but_cannot_call_all(cluster, tmp_path):
+def test_a_peer_with_the_previous_release_answers(cluster, tmp_path):
     with released_node(cluster, tmp_path) as b:
         a = cluster.start("a", tree=tree())
 
         assert tell(a, 2) == dict.fromkeys(workers("a", "b"), 1)
-        with pytest.raises(otp.OtpError, match=r"this node runs otp 0\.8\.0 or earlier"):
-            tell(b, 3)
+        assert tell(b, 3) == dict.fromkeys(workers("a", "b"), 2)

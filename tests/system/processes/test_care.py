@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import otp
-from otp.client.expect import Wanted
+from otp.client.nodes.expect import Wanted
 from otp.testing import Expect, eventually
 from tests.support.gate import Gate
 from tests.support.ports import free_ports

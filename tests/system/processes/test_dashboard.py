@@ -224,6 +224,52 @@ def test_a_page_shows_a_restart_without_a_reload(otp_start: Start, browser: Brow
 
 
 @pytest.mark.long
+def test_updates_leave_clicks_selections_and_the_log_alone(
+    otp_start: Start, browser: Browser
+) -> None:
+    script = "seq 200; while sleep 0.2; do date +%s%N; done"
+    chatty = otp.ChildSpec("chatty", command=["sh", "-c", script])
+    job = otp.ChildSpec("job", command=["true"], schedule="0 3 1 1 *")
+    node = start(
+        otp_start,
+        otp.Supervisor("root", [chatty, job], max_restarts=9),
+        logs=otp.LogOptions(output="none"),
+    )
+    page = opened(browser, Visitor(node).url, DESKTOP)
+    questions: list[str] = []
+    page.on("dialog", lambda dialog: (questions.append(dialog.message), dialog.dismiss()))
+    page.get_by_role("link", name="chatty").click()
+    page.get_by_text("199").wait_for()
+
+    # While text is selected, the state goes on, and the elements stay the same.
+    stop = page.get_by_role("button", name="Stop").element_handle()
+    link = page.get_by_role("link", name="job").element_handle()
+    page.evaluate("getSelection().selectAllChildren(document.getElementById('log'))")
+    page.get_by_text("There are newer lines").wait_for()
+    selected = page.evaluate("getSelection().toString()")
+    node.kill("chatty")
+    page.get_by_text("restarts 1").wait_for()
+    assert page.evaluate("getSelection().toString()") == selected
+    assert stop.evaluate("button => button.isConnected")
+    assert link.evaluate("link => link.isConnected")
+
+    page.evaluate("getSelection().removeAllRanges()")
+    page.get_by_text("There are newer lines").wait_for(state="hidden")
+    page.evaluate("document.querySelector('.log').scrollTop = -300")
+    page.get_by_text("There are newer lines").wait_for()
+    page.evaluate("document.querySelector('.log').scrollTop = 0")
+    page.get_by_text("There are newer lines").wait_for(state="hidden")
+
+    page.locator("#tree").get_by_role("link", name="root", exact=True).last.click()
+    page.get_by_role("button", name="Restart").click()
+    assert questions == ["Restart root and all its children?"]
+    page.context.close()
+
+    assert Visitor(node).press("stop", "root/job") == 303
+    eventually(lambda: any(row.paused for row in node.processes()), within=SECONDS_MAX)
+
+
+@pytest.mark.long
 def test_a_page_notices_a_silent_tunnel_and_recovers(
     node: otp.StartedNode, browser: Browser
 ) -> None:

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.testing import Start, eventually
 from tests.support.gate import Gate
 from tests.support.shared_node import Grow

@@ -2,6 +2,7 @@
 
 import json
 import os
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -84,6 +85,66 @@ def test_otp_exec_has_the_variables_of_the_child(otp_start, fields):
 
     assert "OWN=1" in done.stdout
     assert "=secret" not in done.stdout
+
+
+def identity(tmp_path, code):
+    """Returns a command that prints its rights, and the fields of a child of another user."""
+    (tmp_path / "env").write_text("OF_FILE=file\n")  # only root can read it
+    script = f'echo "<$(id -u) $(id -G) $(pwd) $OWN $OF_FILE $DATABASE$OTP_SECRET>"; exit {code}'
+    return ["sh", "-c", script], OTHER | {"env": {"OWN": "1"}, "env_file": str(tmp_path / "env")}
+
+
+@needs_root
+@pytest.mark.parametrize("has_node", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_otp_exec_runs_the_program_as_its_user(otp_start, tmp_path, monkeypatch, has_node):
+    command, fields = identity(tmp_path, 7)
+    command[-1] = f"test -S /dev/fd/3 && {command[-1]}"
+    fields |= {"command": command, "socket": str(tmp_path / "web.sock"), "autostart": False}
+    declare(tmp_path, **fields)
+    monkeypatch.setenv("DATABASE", "secret")
+    node = ()
+    if has_node:
+        node = ("--run-dir", start(otp_start, otp.ChildSpec("web", **fields)).run_dir)
+
+    done = run_otp("exec", "web", *node, cwd=tmp_path)
+
+    assert (done.returncode, done.stdout) == (7, "<65534 65534 / 1 file >\n")
+
+
+@needs_root
+@pytest.mark.long
+def test_a_check_runs_as_the_user_of_its_child(otp_start, tmp_path):
+    command, fields = identity(tmp_path, 1)
+    node = start(otp_start, otp.ChildSpec("web", command=SLEEP, check=command, **fields))
+
+    done = run_otp("restart", "web", "--run-dir", node.run_dir)
+
+    assert done.returncode == 1
+    assert "<65534 65534 / 1 file >" in done.stderr
+
+
+@needs_root
+@pytest.mark.long
+def test_the_check_of_a_deploy_runs_in_the_new_release_without_secrets(monkeypatch):
+    monkeypatch.setenv("DATABASE", "secret")
+    check = ["sh", "-c", 'echo "<$(id -u) $(pwd -P) $DATABASE>"; exit 1']
+    web = {"id": "web", "command": SLEEP, "check": check, "user": "65534", "cwd": "current"}
+    tree = {"id": "shop", "node": {"release": "current"}, "children": [web]}
+    with tempfile.TemporaryDirectory() as name:  # other users cannot enter `tmp_path`
+        folder = Path(name).resolve()
+        for made in (folder, folder / "a", folder / "b"):
+            made.mkdir(exist_ok=True)
+            made.chmod(0o755)
+        (folder / "current").symlink_to("a")
+        (folder / "supervisors.yaml").write_text(json.dumps(tree))
+        try:
+            assert run_otp("run", "-d", cwd=folder).returncode == 0
+            done = run_otp("deploy", "b", cwd=folder)
+        finally:
+            run_otp("stop", cwd=folder)
+
+    assert done.returncode == 1
+    assert f"<65534 {folder}/b >" in done.stderr
 
 
 def declare(folder: Path, **fields):

@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.requests import StopNode
 from otp.testing import BreakableNode, Start, eventually
 from otp.zygote.spares import SPARES_MAX

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
-from otp.client.run_dir import RUNS_DIR
+from otp.client.nodes.control_connection import ControlConnection
+from otp.client.nodes.run_dir import RUNS_DIR
 from otp.spec.encode import start_child
 from otp.testing import Expect, Start, eventually
 from tests.otp.programs import environ, run_otp

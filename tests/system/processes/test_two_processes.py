@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 import otp
 from otp.client.control.updates import follow, new_update
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.requests import GetDeclared, UpdateInfo
 from otp.core.tree import LogFile
 from otp.spec.diff import digest

@@ -1,4 +1,4 @@
-"""Follows the recipe for Alembic in docs/otp/deploy.md, with the real one."""
+"""Goes back past a migration of the real Alembic, with and without the recipe in the guide."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from tests.support.ports import free_ports
+from tests.system.releases.test_going_back import state_file
 from tests.system.releases.test_guide import GUIDE, blocks, release_tree
 
 pytestmark = pytest.mark.long
@@ -38,12 +39,15 @@ def release(project, name, revisions):
     return folder
 
 
-def test_the_guides_tree_boots_after_a_rollback_past_a_migration(project):
+@pytest.mark.parametrize("forgets", [False, True])
+def test_the_guides_tree_boots_after_a_rollback_past_a_migration(project, forgets):
     release(project, "1", "a")
     (project.folder / "current").symlink_to("releases/1")
     tree = release_tree(free_ports(1)[0])
     migrate, web, _worker = tree["children"]
-    migrate |= yaml.safe_load(re.search(r"`(command: .*migrate.py\])`", GUIDE)[1])
+    migrate["command"] = [".venv/bin/python", "-m", "alembic", "upgrade", "head"]
+    if forgets:
+        migrate |= yaml.safe_load(re.search(r"`(command: .*migrate.py\])`", GUIDE)[1])
     web["command"][-1] = "shop:app"
     tree |= {"children": [migrate, web], "update": {"stable_for": 0}}
     (project.folder / ".env").write_text(f"HOME={project.folder}")  # for gunicorn's control socket
@@ -51,11 +55,13 @@ def test_the_guides_tree_boots_after_a_rollback_past_a_migration(project):
     node = project.run()
 
     node.deploy(release(project, "2", "ab"))
-    assert "may fail" in node.rollback().notes[0]
+    assert "is skipped" in node.rollback().notes[0]
     project.stop()
+    if forgets:
+        state_file(project).unlink()
     status = project.run().status()
     assert status.ok
-    assert status.notes == []
+    assert bool(status.notes) is not forgets
 
     # A release that has lost the revision must not pass for an old one.
     assert "shop/migrate failed" in project.deploy(release(project, "3", "ac")).problem

@@ -134,7 +134,7 @@ def test_a_rollback_during_an_outage_names_the_child_to_leave_out(project):
     assert linked(project) == "1"
 
 
-def test_no_migrate_skips_nothing_behind_a_migration_that_passes(project):
+def test_no_migrate_lets_a_running_migration_finish_and_skips_the_next(project):
     first = {**MIGRATE, "id": "first", "command": ["sh", "first.sh"]}
     (release(project, 1) / "first.sh").write_text(GATED.replace("exit 1", "exit 0"))
     project.tree(first, MIGRATE, WEB)
@@ -146,7 +146,7 @@ def test_no_migrate_skips_nothing_behind_a_migration_that_passes(project):
         project.wait(deploy)
         assert run.wait(PATIENCE_SECONDS) == 0
 
-    assert runs(project) == ["gated", "1"]
+    assert runs(project) == ["gated"]
 
 
 def test_a_tree_that_serves_gets_no_advice(project):

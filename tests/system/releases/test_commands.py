@@ -160,6 +160,24 @@ def test_a_moved_link_is_a_warning_in_a_tree_without_release(project):
     assert [line.split()[-1] for line in lines] == ["RELEASE", "2", "1"]
 
 
+@pytest.mark.parametrize("name", ["3.15.1", "current"])  # as pyenv and SDKMAN! call their links
+def test_a_link_in_the_nodes_path_is_no_release_until_it_moves(project, name):
+    for folder in ("tools/3.15", "tools/3.16", "releases/41"):
+        (project.folder / folder / "bin").mkdir(parents=True)
+    tool, live = project.folder / name, project.folder / "live"
+    tool.symlink_to("tools/3.15")
+    live.symlink_to("releases/41")
+    project.env["PATH"] = f"{tool}/bin:{project.env['PATH']}"
+    node = project.run(WEB, WEB | {"id": "worker", "env": {"APP": f"{live}/bin"}})
+
+    assert "RELEASE" not in project.otp("ps", "web").stdout
+    assert project.otp("ps", "worker").stdout.split()[-1] == "41"
+
+    tool.unlink()
+    tool.symlink_to("tools/3.16")
+    assert warnings(node) == ["moved_link", "moved_link"]
+
+
 def test_watch_gives_new_code_to_workers_and_survives_broken_code(project):
     keys = {"id": "keys", "start": "shop:Plain", "per_key": {}}
     project.code(1)

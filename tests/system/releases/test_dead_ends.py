@@ -1,15 +1,14 @@
-"""The advice for two dead ends: the previous release is broken too, or the data is ahead of it."""
+"""Two dead ends: the previous release is broken too, or the data is ahead of it."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.going_back.judge import REVERSE, commands_in
+from tests.going_back.judge import commands_in
 from tests.system.releases.test_going_back import (
     MIGRATE,
     MODEL,
-    RETRIES,
-    WEB,
+    PREPARE,
     deploy_up_to,
     linked,
     migration_notes,
@@ -46,58 +45,25 @@ def test_a_rollback_to_a_broken_release_names_the_ones_before_it(project, has_re
     assert project.versions("model") == [2]
 
 
-@pytest.mark.parametrize("options", [(), ("-d",)])
-@pytest.mark.parametrize("has_earlier", [False, True])
-def test_a_start_that_fails_after_a_rollback_names_the_newer_data(project, options, has_earlier):
-    last = 3 if has_earlier else 2
-    deploy_up_to(project, last, MIGRATE, MODEL)
-    assert project.rollback().state == "done"
-    project.stop()
-
-    done = project.otp("run", *options)
-
-    output = done.stdout + done.stderr
-    assert f"release {last} may have changed the data" in output
-    assert f"{REVERSE} with the files in {project.folder}/releases/{last}" in output
-    assert "--offline" not in output
-
-
-def test_the_other_children_can_start_without_the_migration(project):
+def test_a_start_after_an_offline_rollback_skips_the_old_migration(project):
     deploy_up_to(project, 2, MIGRATE, MODEL)
     project.stop()
     project.otp("rollback", "--offline")
-    assert "`otp run --only`" in project.otp("run", "-d").stderr
-    before = runs(project)
 
-    done = project.otp("run", "-d", "--only", "model")
-    deployed = project.otp("deploy", str(release(project, 3)))
+    project.run()
+
+    assert project.versions("model") == [1]
+    assert runs(project) == ["1", "2"]
+    assert "release 2 may have changed the data" in migration_notes(project)[0]
+
+
+def test_a_start_without_the_migration_does_not_end_its_skip(project):
+    deploy_up_to(project, 2, PREPARE, MIGRATE, MODEL)
+    project.rollback()
+    project.stop()
+    assert project.otp("run", "-d", "--only", "prepare,model").returncode == 0
     project.otp("stop")
 
-    assert done.returncode == 0
-    assert deployed.returncode == 0
-    assert runs(project) == before
+    project.run()
 
-
-def test_a_failed_test_of_the_migration_is_not_advised_again(project):
-    deploy_up_to(project, 2, MIGRATE, WEB)
-    project.rollback()
-
-    done = project.otp("deploy", "--migrate")
-
-    assert "migrate has failed for 1@" in done.stderr
-    assert "test it" not in done.stderr
-
-
-def test_a_failing_migration_is_blamed_only_on_its_own_release(project):
-    deploy_up_to(project, 1, MIGRATE, WEB, **RETRIES)
-    (release(project, 2) / "migrate.sh").write_text("exit 1")
-    project.otp("deploy", "releases/2")
-    project.otp("deploy", "--no-migrate", "releases/2")
-    (note,) = migration_notes(project)
-    assert "migrate has failed for 2@" in note
-    assert "may have changed" not in note
-    restart(project)
-
-    done = project.otp("rollback")
-
-    assert "migrate has not passed for 1@" in done.stderr
+    assert project.versions("model") == [1]

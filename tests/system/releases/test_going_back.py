@@ -16,6 +16,7 @@ from tests.system.help import PATIENCE_SECONDS, assert_gone, family
 from tests.system.releases.projects import BROKEN_MODEL, Project
 
 MIGRATE = {"id": "migrate", "command": ["sh", "migrate.sh"], "ready": "exit", "cwd": "current"}
+PREPARE = {"id": "prepare", "command": ["sh", "-c", "echo prepared >> steps"], "ready": "exit"}
 MODEL = {"id": "model", "start": "shop:Model"}
 WEB = {"id": "web", "command": ["sleep", "1000"], "cwd": "current"}
 RETRIES = {"max_restarts": 10, "backoff": {"initial": "1m", "max": "1m"}, "give_up": "wait 1m"}
@@ -205,8 +206,35 @@ def test_the_status_has_a_note_until_the_old_migration_has_passed(project):
 
 
 @long
-@pytest.mark.parametrize("ending", ["restart", "boot", "deploy"])
-def test_the_note_follows_an_undo_and_survives_a_boot_that_fails(project, ending):
+def test_only_a_request_by_name_runs_the_old_migration(project):
+    deploy_up_to(project, 2, PREPARE, MIGRATE, WEB)
+    project.rollback()
+
+    for _ in range(2):  # a skip is no pass
+        restart(project)
+    for words in (
+        ("restart", "shop"),
+        ("deploy", "--force"),
+        ("stop", "mig*"),
+        ("start", "mig*"),
+        ("stop", "mig*"),
+        ("restart", "mig*"),
+    ):
+        assert project.otp(*words).returncode == 0, words
+
+    assert runs(project) == ["1", "2"]
+    assert (project.folder / "steps").read_text().count("prepared") == 4
+    assert "otp skipped this migration" in project.otp("logs", "migrate").stdout
+    assert project.node.status().ok
+
+    for command in (("deploy", "--migrate"), ("start", "migrate")):
+        assert project.otp(*command).returncode == 1
+    assert runs(project) == ["1", "2", "1", "1"]
+
+
+@long
+@pytest.mark.parametrize("ending", ["restart", "start", "deploy"])
+def test_the_note_follows_an_undo_and_survives_a_boot(project, ending):
     deploy_up_to(project, 1, MIGRATE, MODEL, **RETRIES)
     undone = project.deploy(release(project, 2, BROKEN_MODEL))
     assert "otp deploy --migrate" in undone.deploy.warnings[-1]
@@ -216,8 +244,8 @@ def test_the_note_follows_an_undo_and_survives_a_boot_that_fails(project, ending
     (project.folder / "lenient").touch()
     if ending == "restart":
         project.node.restart("migrate")
-    elif ending == "boot":
-        restart(project)
+    elif ending == "start":
+        project.node.restart_child("/", "migrate")
     else:
         project.node.deploy(release(project, 3))
 
@@ -266,7 +294,7 @@ def test_no_migrate_deploys_an_old_folder_and_runs_no_added_or_changed_migration
     assert migration_notes(project)
 
     project.tree({"id": "app", "children": [MIGRATE]}, MODEL)
-    assert "cannot skip" in project.otp("deploy", "--no-migrate").stderr
+    assert project.otp("deploy", "--no-migrate").returncode == 0
     assert project.otp("deploy", "--no-migrate", "--migrate").returncode == 2
     with pytest.raises(otp.OtpError, match="contradict"):
         project.node.deploy(migrate=True, no_migrate=True)
@@ -280,13 +308,31 @@ def test_no_migrate_starts_the_children_that_wait_for_a_failing_migration(projec
     second = MIGRATE | {"id": "second", "command": ["sh", "-c", "echo second >> ../../runs"]}
     second |= {"depends_on": ["migrate"]} if parallel else {}
     deploy_up_to(project, 2, MIGRATE, WEB, second, model, parallel=parallel, **RETRIES)
-    project.rollback()
+    (project.folder / "database").write_text("3")
     restart(project)
-    assert "`otp deploy --no-migrate`" in migration_notes(project)[0]
 
     project.node.deploy(no_migrate=True)
 
     eventually(lambda: project.node.status().ok, within=PATIENCE_SECONDS)
-    assert project.versions("model") == [1]
-    assert runs(project).count("second") == 2  # at the first boot, and in the deploy
+    assert project.versions("model") == [2]
     assert migration_notes(project)
+    restart(project)
+    assert project.node.status().ok
+    assert runs(project).count("second") == 2  # at the first boot, and in the deploy
+
+
+@long
+def test_a_rollback_undoes_the_deploy_before_a_reload_that_has_added_a_class(project):
+    project.code(1)
+    project.run(MODEL)
+    project.code(22)
+    project.deploy()
+    project.code(22, "class Mailer(Plain): ...")
+    project.tree(MODEL, {"id": "mailer", "start": "shop:Mailer"})
+    assert project.otp("reload").returncode == 0
+
+    result = project.node.rollback()
+
+    assert project.versions("model") == [1]
+    assert "shop/mailer" not in [row.path for row in project.node.processes()]
+    assert any("shop/mailer since the deploy" in note for note in result.notes)

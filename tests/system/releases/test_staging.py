@@ -12,21 +12,18 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-import psutil
 import pytest
 
 import otp
 import otp.aio
 from otp.cli.main import main, parser
-from otp.client.control import own_releases
-from otp.testing import eventually
 from tests.otp.cli.top.test_command import Terminal
 from tests.support.errors import raises
 from tests.system.releases.projects import Project
 
 WEB = {"id": "web", "command": ["sleep", "999"], "cwd": "current"}
-REFUSAL = "but node shop runs from"
-NOTE = "using node shop, which was started from"
+REFUSAL = "so nothing was changed"
+NOTE = "using node shop (from "
 HARMLESS_CHANGE = ["signal", "web", "CONT"]
 
 pytestmark = pytest.mark.xdist_group("staging")
@@ -144,8 +141,11 @@ def test_only_a_choice_of_the_user_reaches_production(staging, production, monke
 
     monkeypatch.setenv("OTP_NODE", "shop")
     assert not is_refused(capsys, *HARMLESS_CHANGE)
-    monkeypatch.setenv("OTP_NODE", "staging")  # the name in the file leads elsewhere
-    assert is_refused(capsys, "reload")
+    monkeypatch.setenv("OTP_NODE", "staging")
+    assert main(["reload"]) == 1
+    assert (
+        "OTP_NODE is staging, but supervisors.yaml describes node shop" in capsys.readouterr().err
+    )
 
     monkeypatch.delenv("OTP_NODE")
     monkeypatch.setenv("OTP_NODE_DIR", production.run_dir)  # as in a worker
@@ -170,27 +170,16 @@ def test_the_node_that_runs_the_file_comes_first(staging, production, monkeypatc
     assert main(["diff", file]) == 3
 
 
-@pytest.mark.long
-def test_a_file_that_describes_several_nodes_still_chooses_by_name(staging, monkeypatch, capsys):
-    staging.env["COLOUR"] = "blue"
-    staging.run(WEB, node={"name": "${COLOUR}"})
-
-    monkeypatch.setenv("COLOUR", "green")
-    assert main(["reload", "supervisors.yaml"]) == 1
-    assert "no node 'green' is running" in capsys.readouterr().err
-
-
-def test_either_the_file_or_the_folder_gives_staging_away(staging, production, monkeypatch, capsys):
+def test_a_file_that_no_node_runs_leads_to_no_node(staging, monkeypatch, capsys):
     outside = staging.folder.parent
     shutil.copy("supervisors.yaml", "next.yaml")
     shutil.copy("supervisors.yaml", outside / "loose.yaml")
     assert is_refused(capsys, "reload", outside / "loose.yaml")
     assert is_refused(capsys, "deploy", outside)
 
-    for folder in (outside, production.folder):
-        monkeypatch.chdir(folder)
-        assert is_refused(capsys, "reload", staging.folder / "supervisors.yaml")
-        assert is_refused(capsys, "reload", staging.folder / "next.yaml")
+    monkeypatch.chdir(outside)
+    assert is_refused(capsys, "reload", staging.folder / "supervisors.yaml")
+    assert is_refused(capsys, "reload", staging.folder / "next.yaml")
 
 
 def test_a_broken_file_or_one_in_the_release_is_still_staging(staging, capsys):
@@ -218,46 +207,10 @@ def test_the_tree_file_may_have_any_name(project, file):
     for words in (HARMLESS_CHANGE, ["deploy", "releases/1"], ["stop"]):
         assert REFUSAL in other.otp(*words).stderr
 
-    (other.folder / file).write_text("id: blog")
-    assert other.otp("stop", "web").returncode == 0
 
-
-def test_the_shell_tells_whose_promoted_release_this_is(staging, production, monkeypatch, capsys):
-    link = production.folder / "promoted"
-    link.symlink_to(staging.folder / "releases/1")
-    monkeypatch.chdir(link)
-    monkeypatch.setenv("PWD", str(link))
-    assert not is_refused(capsys, *HARMLESS_CHANGE)
-    assert is_refused(capsys, "reload", staging.folder / "supervisors.yaml")
-
-
-def test_a_checkout_reaches_the_deployed_node(staging, production, capsys):
+def test_a_checkout_does_not_change_the_deployed_node(staging, capsys):
     os.unlink("current")
-    assert main(HARMLESS_CHANGE) == 0
-    assert capsys.readouterr().err == ""
-
-    # A link further up belongs to something else.
-    (staging.folder.parent / "current").symlink_to("notes")
-    os.rename("supervisors.yaml", "app.yaml")
-    assert own_releases.check_node(production.run_dir, "change", ["app.yaml"]) == ""
-
-
-@pytest.mark.parametrize("root", ["blog", "${ROOT}"])
-def test_another_project_is_no_copy(staging, production, root):
-    staging.tree(WEB, id=root)
-    for access in ("read", "change"):
-        assert own_releases.check_node(production.run_dir, access, ["supervisors.yaml"]) == ""
-    with raises(otp.OtpError, REFUSAL):
-        own_releases.check_node(production.run_dir, "interrupt", ["supervisors.yaml"])
-
-
-def test_copies_may_take_their_root_from_a_variable(staging, production, capsys):
-    staging.tree(WEB, id="${ROOT:-shop}")
-    production.tree(WEB, id="${ROOT:-shop}")
-    try:
-        assert is_refused(capsys, *HARMLESS_CHANGE)
-    finally:
-        production.tree(WEB)
+    assert is_refused(capsys, *HARMLESS_CHANGE)
 
 
 def test_json_has_the_note_or_the_refusal(staging, capsys):
@@ -269,27 +222,12 @@ def test_json_has_the_note_or_the_refusal(staging, capsys):
         assert REFUSAL in json.loads(capsys.readouterr().out)["problem"]
 
 
-def test_a_frozen_node_may_be_read_but_not_changed(staging, production, monkeypatch, capsys):
-    monkeypatch.setattr(own_releases, "NOTE_SECONDS_MAX", 0.01)
-    monkeypatch.setattr(own_releases, "ANSWER_SECONDS_MAX", 0.01)
-    monkeypatch.setattr("otp.client.projects.only_node.ROOT_SECONDS_MAX", 0.01)
-    node = psutil.Process(production.node.processes()[0].pid)
-    node.suspend()
-    try:
-        eventually(lambda: node.status() == psutil.STATUS_STOPPED)
-        assert own_releases.check_node(production.run_dir, "read", ["supervisors.yaml"]) == ""
-        assert main(["deploy", "--json"]) == 1
-    finally:
-        node.resume()
-    assert "no reply" in json.loads(capsys.readouterr().out)["problem"]
-
-
 @pytest.mark.long
 def test_top_shows_production_but_its_keys_change_nothing(staging):
     with closing(Terminal("top")) as terminal:
         terminal.shows("web")
         terminal.type("Gr")
-        terminal.shows("another copy of this project")
+        terminal.shows("not the node of this folder")
 
 
 # ---------------------------------------------------------------- programs

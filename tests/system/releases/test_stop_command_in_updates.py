@@ -3,7 +3,6 @@
 import pytest
 
 from otp.testing import eventually
-from tests.support.earlier import code_of
 from tests.system.help import PATIENCE_SECONDS, lines
 
 pytestmark = pytest.mark.long
@@ -36,17 +35,3 @@ def test_each_command_runs_that_of_the_old_release(project):
     project.tree(db | {"replicas": 1, "stop_command": [*stop[:2], "new"]})
     assert stops_of("reload") == ["1 1 r0"]
     assert stops_of("stop") == ["1 1 new"]
-
-
-def test_a_reload_says_that_an_older_node_would_ignore_it(project, tmp_path_factory):
-    today = project.env
-    project.env = today | {"PYTHONPATH": str(code_of("4c2e3797", tmp_path_factory.mktemp("old")))}
-    project.run(DB)
-    project.env = today
-
-    project.tree(DB | {"env": {"A": "1"}})
-    assert project.otp("reload").returncode == 0
-
-    project.tree(DB | {"stop_command": ["true"]})
-    done = project.otp("reload")
-    assert done.returncode == 1 and "would ignore stop_command" in done.stderr

@@ -81,7 +81,7 @@ def test_commands_need_neither_the_libraries_nor_the_shell_of_the_app(project):
     assert "0 to restart" in otp_in(project, "/", "diff", file)
     make_venv(project.release(2, PAYS), money=MONEY.format(2))
     assert not project.node.deploy(project.folder / "releases/2").notes
-    assert "coin 2" in otp_in(project, "/", "call", "model", "pay")
+    assert "coin 2" in otp_in(project, "/", "call", "model", "pay", "--name", "shop")
 
     third = project.release(3, PAYS)
     assert "no interpreter" in refusal(project.node, third)

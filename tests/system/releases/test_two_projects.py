@@ -19,6 +19,7 @@ from tests.system.releases.projects import Project
 
 pytestmark = pytest.mark.long
 WEB = {"id": "web", "command": ["sleep", "999"], "cwd": "current"}
+REFUSAL = "so nothing was changed"
 
 
 def beside_running(project: Project, root: str, name: str) -> Project:
@@ -48,14 +49,15 @@ def json_of_merged_output(project, *words):
     return first
 
 
-def test_no_command_reaches_the_other_project(project: Project) -> None:
+def test_no_command_changes_the_other_project(project: Project) -> None:
     blog = beside_running(project, root="blog", name="shop")
-    (project.folder / "supervisors.yaml").unlink()  # so only the node knows its root
 
-    for words in ("deploy releases/2", "rollback", "stop", "status", "logs", "top", "test-alert"):
+    for words in ("deploy releases/2", "rollback", "stop", "test-alert"):
         done = blog.otp(*words.split())
         assert done.returncode == 1
-        assert f"no node is running for {blog.folder}" in done.stderr
+        assert REFUSAL in done.stderr
+    for command in ("status", "logs", "top"):
+        assert "using node shop" in blog.otp(command).stderr
 
     assert blog.otp("status", "--name", "shop").returncode == 0
     blog.env["OTP_NODE"] = "shop"
@@ -87,10 +89,8 @@ def test_a_named_node_gets_the_release_of_another_project_with_a_note(project, m
 
 def test_json_has_the_note_about_the_node_and_stays_parseable_with_stderr(project):
     blog = beside_running(project, root="blog", name="blog")
-    (blog.folder / "supervisors.yaml").write_text("id: [")
-    (blog.folder / "current").unlink()  # or the restart would be refused
 
-    for words in ("status", "tree", "top", "restart web", "wait", "deploy --dry-run"):
+    for words in ("status", "tree", "top"):
         assert "using node shop" in json_of_merged_output(blog, *words.split())["notes"][-1]
     assert json_of_merged_output(blog, "ps")[0]["path"] == "shop"
     assert json_of_merged_output(blog, "jobs") == []
@@ -105,12 +105,12 @@ def test_a_copy_with_the_same_names_deploys_its_release_only_by_name(
 
     refused = staging.otp("deploy", "releases/2", "--json")
     assert refused.returncode == 1
-    assert "is a release of" in json.loads(refused.stdout)["problem"]
-    with otp.connect() as node, raises(otp.OtpError, "is a release of"):
+    assert REFUSAL in json.loads(refused.stdout)["problem"]
+    with otp.connect() as node, raises(otp.OtpError, REFUSAL):
         node.deploy("releases/2")
     assert os.readlink(project.folder / "current") == "releases/1"
 
-    assert staging.otp("deploy", "../shop/releases/2").returncode == 0
+    assert REFUSAL in staging.otp("deploy", "../shop/releases/2").stderr
     assert staging.otp("deploy", "releases/2", "--name", "shop").returncode == 0
 
 
@@ -122,7 +122,7 @@ def test_a_broken_file_does_not_let_a_release_stray(project: Project) -> None:
     assert json.loads(listed.stdout)[0]["path"] == "shop"
     assert "using node shop" in listed.stderr
 
-    assert "is a release of" in blog.otp("deploy", "releases/2").stderr
+    assert REFUSAL in blog.otp("deploy", "releases/2").stderr
     assert os.readlink(project.folder / "current") == "releases/1"
 
 
@@ -130,7 +130,8 @@ def test_the_link_is_found_from_inside_the_current_release(project: Project) -> 
     staging = beside_running(project, root="shop", name="shop")
     staging.folder /= "current"
     staging.env["PWD"] = str(staging.folder)
-    staging.tree(WEB, node={"release": "."})
+    staging.env["OTP_NODE"] = "shop"
+    staging.tree(WEB, id="staging", node={"release": "."})
 
     assert "is a release of" in staging.otp("deploy", "../2").stderr
 
@@ -146,10 +147,10 @@ def test_a_project_with_its_own_link_changes_no_other_node(project, monkeypatch,
         monkeypatch.chdir(folder)
         for words in ("rollback", "rollback --list", "stop", "stop web", "restart web"):
             assert main(words.split()) == 1
-            assert f"runs from {project.folder}/current" in capsys.readouterr().err
+            assert REFUSAL in capsys.readouterr().err
     with otp.connect() as node:
         for change in (node.rollback, node.stop, lambda: node.restart("web")):
-            with raises(otp.OtpError, "this project has the link"):
+            with raises(otp.OtpError, REFUSAL):
                 change()
     assert [row.pid for row in project.node.processes()] == processes
 
@@ -162,41 +163,23 @@ def test_a_project_with_its_own_link_changes_no_other_node(project, monkeypatch,
         with otp.connect() as node:
             assert node.rollback(dry_run=True).release.startswith("1@")
 
-    # Neither a checkout nor the node's own release has another link.
-    for folder in (staging.folder / "repo", project.folder / "releases/1"):
-        folder.mkdir(exist_ok=True)
-        shutil.copy(staging.folder / "supervisors.yaml", folder)
-        monkeypatch.chdir(folder)
-        assert main(["restart", "web"]) == 0
-        assert main(["rollback", "--dry-run"]) == 0
+    # An earlier release is still a folder of the node, although it has a tree file.
+    shutil.copy(staging.folder / "supervisors.yaml", project.folder / "releases/1")
+    monkeypatch.chdir(project.folder / "releases/1")
+    assert main(["restart", "web"]) == 0
+    assert main(["rollback", "--dry-run"]) == 0
 
     (staging.folder / "supervisors.yaml").replace(staging.folder / "current/supervisors.yaml")
     monkeypatch.chdir(staging.folder)
     assert main(["rollback", "--dry-run"]) == 1
-    assert f"runs from {project.folder}/current" in capsys.readouterr().err
+    assert REFUSAL in capsys.readouterr().err
 
 
-def test_outside_any_project_the_release_tells_which_one_is_meant(project, monkeypatch, capsys):
-    wiki = beside_running(project, root="wiki", name="wiki")
+def test_outside_any_project_a_deploy_needs_a_name(project, monkeypatch, capsys):
+    beside_running(project, root="wiki", name="wiki")
     monkeypatch.setenv("OTP_RUNS_DIR", project.env["OTP_RUNS_DIR"])
     monkeypatch.chdir(project.folder.parent)
 
-    def deploy(*words):
-        return main(["deploy", "--dry-run", *words])
-
-    assert deploy("other/releases/2") == 1
-    assert f"is a release of {wiki.folder}/current" in capsys.readouterr().err
-    assert deploy("other/releases/2", "--name", "shop") == 0
-    assert deploy("shop/releases/2") == 0
-
-    wiki.tree(WEB)  # the same root, as in staging
-    capsys.readouterr()
-    assert deploy("other/releases/2") == 0
-    assert f"is a release of {wiki.folder}/current" in capsys.readouterr().err
-
-    wiki.tree(WEB, id="wiki", node={"release": "."})
-    shutil.move(wiki.folder / "supervisors.yaml", wiki.folder / "releases/2")
-    assert deploy("other/releases/2") == 1
-
-    (wiki.folder / "current").unlink()  # a mere checkout
-    assert deploy("other/releases/2") == 0
+    assert main(["deploy", "--dry-run", "shop/releases/2"]) == 1
+    assert REFUSAL in capsys.readouterr().err
+    assert main(["deploy", "--dry-run", "shop/releases/2", "--name", "shop"]) == 0

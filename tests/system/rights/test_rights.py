@@ -45,11 +45,11 @@ ALLOWED = {
         NONE: "SetPeers SeeData GetCertificates",
     },
     "control socket": {
-        NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
+        NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases SendTestAlert GetUnfinishedLines "
         "GetCallStats GetCertificates GetJobs GetCluster GetConditions GetPeers WhyNotReady "
-        "DismissFailure Upgrade AwaitUpgrade",
+        "DismissFailure Upgrade AwaitUpgrade GetEnvironment StartMatched Detach",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
@@ -78,7 +78,7 @@ ALLOWED = {
         "ListTimers",
     },
     "Shard": {
-        ALL: "GetCopy GetStats GetVersion",
+        ALL: "GetCopy GetStats GetVersion GetFormat",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
         "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard "
         "GetEntry ReadsReceipts",
@@ -271,9 +271,9 @@ def test_another_node_still_replaces_the_state_of_an_applications_server(node):
 
 @pytest.mark.parametrize(
     ("member", "is_accepted"),
-    [("bank/front", True), (None, True), ("", False), ("bank/1", False), ("shop/front", False)],
+    [("bank/front", True), (None, False), ("", False), ("bank/1", False), ("shop/front", False)],
 )
-def test_a_shard_takes_batches_from_its_fronts_and_from_older_nodes(member, is_accepted):
+def test_a_shard_takes_batches_only_from_its_fronts(member, is_accepted):
     envelope = Envelope(CALL, "bank/0", "<1.1@b>", origin=REMOTE, member=member)
     assert (refusal(Shard._otp_rights, example(Calls), envelope, "bank/0") == "") == is_accepted
 

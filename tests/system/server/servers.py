@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -19,6 +19,8 @@ from ballot.authorization import read_token
 from ballot.cluster.node import SERVER_FILE, NodeFile, load_node
 from ballot.cluster.sites import Sites
 from ballot.cluster.topology import parse_node
+from ballot.web.secret.key_file import KeyFile
+from ballot.web.secret.key_folder import KeyFolder
 from otp.testing import eventually
 from tests.support.orphans import MARK, marked
 from tests.support.ports import free_ports
@@ -80,6 +82,14 @@ class Server(AnyCluster):
     def file(self) -> NodeFile:
         """The file of its node."""
         return load_node(self.run_dir / SERVER_FILE)
+
+    def working_key(self, election: str) -> bytes | None:
+        """Returns the private key of a secret vote, if the state folder has it."""
+        file = KeyFolder(Path(self.file.key_dir or ""), self.run_dir).existing_file()
+        if file is None:
+            return None
+        with closing(KeyFile(file)) as keys:
+            return keys.get(election, "key")
 
     def output(self) -> str:
         """Returns what all its runs have printed."""

@@ -12,11 +12,10 @@ import pytest
 
 from ballot.cluster.records import open_election_records
 from ballot.office.database import OfficeStore, office_file
-from ballot.report.opening_status import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOCKED
 from ballot.server.backup_file import read_lock, read_parts
 from ballot.server.folder import open_folder
 from ballot.server.options import ServerOptions
-from ballot.web.secret.key_file import KeyFile, keys_file
 from otp.replication.messages import Record
 from otp.testing import eventually
 from tests.system.elections.clusters import SECONDS_MAX
@@ -90,11 +89,10 @@ def test_a_restored_server_has_its_results_and_its_fingerprint_and_says_what_is_
         path, key, (early, late, *_) = sealed(old, ann, "Garden")
         act(ann, path, "open")
         cast(old.url, key, early, {"q1": "yes"})
-        (lost_path, lost), (opened_path, opened) = (secret(old, ann, t) for t in ("Gym", "Pool"))
+        (gym_path, gym), (opened_path, opened) = (secret(old, ann, t) for t in ("Gym", "Pool"))
         act(ann, opened_path, "close")
         waits.closed(old, [opened])
-        with closing(KeyFile(keys_file(old.run_dir, CODE))) as keys:
-            private = keys.get(lost, "key")
+        private = old.working_key(gym)
         asleep = eventually(lambda: record(old, final).asleep, within=SECONDS_MAX)
         fingerprint = request(f"{old.url}api/community").json["fingerprint"]
         command = [sys.executable, "-m", "ballot", "backup", file, "--dir", old.run_dir]
@@ -114,6 +112,9 @@ def test_a_restored_server_has_its_results_and_its_fingerprint_and_says_what_is_
         assert kinds(new, final)[-1] == "election_validated"
         assert record(new, final).asleep == asleep
         assert kinds(new, key)[-2:] == ["election_opened", "restored"]
+        assert "an officer must open their link" in " ".join(new.output().split())
+        assert "void" not in new.output()
+        waits.in_background(lambda: request(f"{new.url}elections/{gym}"), KEY_IS_LOCKED)
         ann = Browser(new, CODE, link)
         assert "must vote again" in ann.send(f"{path}/mail").text
         assert "If you voted after that time" in ballot_page(new.url, key).text
@@ -123,11 +124,13 @@ def test_a_restored_server_has_its_results_and_its_fingerprint_and_says_what_is_
         assert counted.json["result"]["tally"] == {"yes": 1, "no": 0, "abstain": 1}
         assert kinds(new, key)[-2:] == ["restored", "election_closed"]
 
-        assert "restored" in kinds(new, lost)
-        assert KEY_IS_LOST in ballot_page(new.url, lost).text
-        assert KEY_IS_LOST in ann.send(lost_path).text
-        act(ann, lost_path, "void")
-        assert kinds(new, lost)[-2:] == ["restored", "election_invalidated"]
+        assert "restored" in kinds(new, gym)
+        act(ann, gym_path, "close")
+        waits.closed(new, [gym])
+        (counted,) = waits.counted(new, gym).values()
+        assert counted.json["result"]["tally"]["yes"] == 5
+        eventually(lambda: new.working_key(gym) is None, within=SECONDS_MAX)
+        assert old.working_key(gym) == private  # a test restore leaves the real server alone
         assert "restored" in kinds(new, opened)
         (counted,) = waits.counted(new, opened).values()
         assert counted.json["result"]["tally"]["yes"] == 5

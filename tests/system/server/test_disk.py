@@ -29,7 +29,7 @@ from ballot.election.messages import (
     Recorded,
 )
 from ballot.requests import slug
-from ballot.web.voting.voter_texts import NOT_SURE
+from ballot.web.voting.ballot_states import STATES
 from otp.testing import eventually
 from tests.ballot.samples import definition, ranked
 from tests.system.elections.clusters import SECONDS_MAX, ballot
@@ -175,7 +175,7 @@ class PatientMember(Member):
 
     def send(self, form: Mapping[str, str] | None, wanted: str) -> str:
         for _ in range(CUTS):
-            if NOT_SURE not in (page := super().send(form, "")):
+            if STATES["unknown"].heading not in (page := super().send(form, "")):
                 break
         assert wanted in page, page
         return page

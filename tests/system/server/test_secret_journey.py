@@ -12,10 +12,11 @@ pytest.importorskip("litestar")
 from ballot.client import new_id
 from ballot.election.messages import CloseElection, Recorded
 from ballot.office.database import OfficeStore, office_file
-from ballot.report.stages import STAGES
 from ballot.web.secret.key_file import KeyFile, keys_file
 from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_states import STATES
 from otp.testing import eventually
+from tests.ballot.web.secret.one_server import files_with
 from tests.support.browser import expect
 from tests.system.elections.clusters import SECONDS_MAX
 from tests.system.server.servers import Server
@@ -44,7 +45,7 @@ def test_a_secret_vote_survives_power_cuts_and_its_key_is_deleted(tmp_path, brow
     def choose(code, answer):
         page.goto("about:blank")  # a link with another code alone would load nothing
         page.goto(f"{server.url}vote/{key}#{code}")
-        expect(page.get_by_text(STAGES["open"].missing)).to_be_visible()
+        expect(page.get_by_text(STATES["no ballot"].while_open)).to_be_visible()
         page.get_by_text(answer, exact=True).click()
         step(page, texts.CHECK, texts.IS_THIS_IT)
 
@@ -65,9 +66,10 @@ def test_a_secret_vote_survives_power_cuts_and_its_key_is_deleted(tmp_path, brow
             first, second, *others = (member.code for member in store.members(key))
         waits.keys_exchanged(server, [key])
         act("open")
-        keys = keys_file(server.run_dir, server.code)
-        with closing(KeyFile(keys)) as file:
-            private = file.get(key, "key")
+        keys, private = keys_file(server.run_dir, server.code), server.working_key(key)
+        assert private and not files_with(private, server.run_dir)
+        with closing(OfficeStore(office_file(server.run_dir, server.code))) as store:
+            (lock,) = store.locks(key).values()
 
         choose(first, "No")
         expect(page.get_by_text(texts.ONE_COMPUTER)).to_be_visible()
@@ -90,7 +92,9 @@ def test_a_secret_vote_survives_power_cuts_and_its_key_is_deleted(tmp_path, brow
         (result,) = vote.results()
         assert result.tally == {"yes": 3, "no": 1, "abstain": 1}
 
+        eventually(lambda: server.working_key(key) is None, within=SECONDS_MAX)
         waits.answered(lambda: ann.send(path))
+        assert files_with(lock, server.run_dir)
         act("certify")
         waits.counted(server, key)
         for each in (f"vote/{key}", f"elections/{key}", "secrecy"):
@@ -101,6 +105,5 @@ def test_a_secret_vote_survives_power_cuts_and_its_key_is_deleted(tmp_path, brow
         assert f"Only the server vouches for its content. Its number is {number}" in found
         with closing(KeyFile(keys)) as file:
             eventually(lambda: file.elections() == [], within=SECONDS_MAX)
-    assert private
-    files = [each for each in server.run_dir.rglob("*") if each.is_file()]
-    assert [each for each in files if private in each.read_bytes()] == []
+        server.power_cut()  # a shutdown would empty the write-ahead log
+    assert files_with(private, tmp_path) == files_with(lock, tmp_path) == []

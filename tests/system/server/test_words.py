@@ -9,16 +9,19 @@ import html
 import re
 from collections.abc import Iterator
 from contextvars import copy_context
+from operator import methodcaller
 from pathlib import Path
 
 import pytest
 
 pytest.importorskip("litestar")
 
+from ballot.client import new_id
 from ballot.election.history import Change
-from ballot.election.messages import SlipsCounted
+from ballot.election.messages import ConfirmAction, ExtendElection, Recorded, SlipsCounted
 from ballot.election.officers import CLUSTER
 from ballot.installation import Installation, use_installation
+from ballot.office.clock import now_ms
 from ballot.office.database import MailKind
 from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.report.box_numbers import combined_box_line, question_box_lines
@@ -28,7 +31,7 @@ from ballot.web.office.mail_pages import KINDS
 from tests.ballot.secret import secret_definition
 from tests.system.server.servers import NAME, Server
 from tests.system.visitors import waits
-from tests.system.visitors.officers import Browser, ask_and_agree
+from tests.system.visitors.officers import Browser, ask_and_agree, officer
 from tests.system.visitors.pages import Answer, ballot_page, hidden
 from tests.system.visitors.secret_votes import SecretVote
 
@@ -61,7 +64,8 @@ class Club:
 
     def __init__(self, server: Server) -> None:
         self.server, self.found = server, dict[str, str]()
-        self.ann, self.bob = server.officer("Ann"), server.officer("Bob")
+        self.links = [officer(server, name, server.code) for name in ("Ann", "Bob")]
+        self.ann, self.bob = (Browser(server, server.code, link) for link in self.links)
         self.path = self.key = ""
 
     def read(self, where: str, answer: Answer) -> Answer:
@@ -94,6 +98,17 @@ class Club:
 
     def both(self, action: str, **form: str) -> None:
         ask_and_agree(self.ann, self.bob, self.path, {"action": action, **form})
+
+    def close_by_the_clock(self) -> None:
+        """Brings the closing time forward past the page, whose form takes only whole minutes."""
+        closes, id = now_ms() + 5_000, new_id()
+        steps = ((ExtendElection, {"closes": closes}), (ConfirmAction, {}))
+        for link, (kind, fields) in zip(self.links, steps, strict=True):
+            version = self.server.run(methodcaller("office", self.key)).changed
+            command = kind(command_id=id, key=self.key, actor="officer", seen=version, **fields)
+            answer = self.server.run(methodcaller("command", command), link.rpartition("#")[2])
+            assert isinstance(answer, Recorded), answer
+        waits.clock(closes)
 
     def mail(self, kind: MailKind) -> None:
         """Sends the usual text to the outbox, where the walk reads it."""
@@ -144,10 +159,12 @@ def test_no_page_speaks_of_communities_nodes_or_copies(server: Server) -> None:
         club.both("open")
         SecretVote.of_officers(server, club.key).cast([[1, 0, 0]], codes[:voters])
         club.walk("open, secret")
-        club.both("close")
         if voters == len(codes):
+            club.both("close")
             waits.closed(server, [club.key])
             waits.counted(server, club.key)
+        else:
+            club.close_by_the_clock()
         club.walk("closed, secret")
         club.both("certify" if voters == len(codes) else "void", reason="as agreed")
         club.walk("ended, secret")

@@ -8,8 +8,8 @@ import pytest
 
 import otp
 import otp.aio
-from otp.core.cluster import ACTIVE, NodeReport
 from otp.core.requests import GetCluster
+from otp.core.views.cluster import ACTIVE, NodeReport
 from otp.testing import eventually
 from tests.support.etcd import etcd_members, installed
 from tests.system.singletons.nodes import ACTOR, KEYS, WAIT_SECONDS_MAX, three_nodes

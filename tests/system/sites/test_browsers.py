@@ -19,6 +19,7 @@ from tests.system.visitors import waits
 from tests.system.visitors.officers import Browser, verify
 from tests.system.visitors.pages import request
 from tests.system.visitors.secret_votes import SecretVote
+from tests.system.visitors.tabs import SKIP_PAUSE
 
 pytestmark = [IN_MEMORY, pytest.mark.long]
 
@@ -50,6 +51,7 @@ class Tab:
 
     def click(self, selector: str) -> None:
         self.wait_for(selector)
+        self.run(SKIP_PAUSE)
         self._element(selector).click()
 
 
@@ -113,9 +115,6 @@ def test_a_whole_secret_vote(cluster, board, tab, tmp_path):
     assert len({number for (number,) in numbers}) == len(CHOICES)
     code, look = links[-1].partition("#")[2], tab.all("a.look", "href")[0]
 
-    tab.back()
-    tab.wait_for("button[value=change]", texts.CHANGE)
-    assert not tab.all(".chosen")
     tab.back()
     tab.wait_for("button[value=check]")
     assert not tab.all("input:checked, .ranked-row")

@@ -13,6 +13,7 @@ pytest.importorskip("litestar")
 
 from ballot.web.voting.voter_texts import SEND_LINK
 from tests.system.elections.clusters import RealCluster
+from tests.system.visitors.mail_server import mail_server
 from tests.system.visitors.officers import Board
 
 pytestmark = pytest.mark.long
@@ -42,11 +43,14 @@ SourceFileLoader.exec_module = exec_module
 def board(tmp_path_factory):
     folder = tmp_path_factory.mktemp("slow")
     (folder / "sitecustomize.py").write_text(SLOW)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
-        cluster = RealCluster(folder)
-    with closing(cluster):
-        yield Board(cluster)
+    with mail_server() as (_, variables):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
+            for name, value in variables.items():
+                patch.setenv(name, value)
+            cluster = RealCluster(folder)
+        with closing(cluster):
+            yield Board(cluster)
 
 
 @pytest.mark.parametrize("title", ["Boat", "Roof", "Pier"])

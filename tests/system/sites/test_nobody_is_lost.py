@@ -124,7 +124,8 @@ def read_the_list(ann: Browser, path: str, file: Path) -> None:
         form = {name: html.unescape(value) for name, value in fields.items()}
         page = ann.send(f"{path}/members", {**form, "answer": "leave-out"})
     assert f"{len(MEMBERS)} members on {len(MEMBERS)} lines" in page.text
-    assert "10 members have no email" in page.text and "10 members share an" in page.text
+    assert "10 members have no email" in page.text
+    assert all(f"{name} ({address})" in page.text for name, address in FAMILIES)
 
 
 def invite(ann: Browser, path: str) -> None:
@@ -164,8 +165,8 @@ def test_each_member_votes_or_the_officers_know_why_not(
         for mail in provider.mails
     ]
     papers = re.findall(r"or go to (\S+) and enter this code: (\S+)", letters)
-    assert len(papers) == len(WITHOUT_MAIL)
-    assert len({code for _, code in (*links, *papers)}) == len(MEMBERS) - len(UNKNOWN)
+    assert len(papers) == len(WITHOUT_MAIL) + len(UNKNOWN)
+    assert len({code for _, code in (*links, *papers)}) == len(MEMBERS)
 
     contexts = [browser.new_context() for _ in BROWSERS]
     for context, script in zip(contexts, BROWSERS, strict=True):
@@ -180,7 +181,7 @@ def test_each_member_votes_or_the_officers_know_why_not(
 
     rows = re.findall(r"<th>(.*?)</th><td>(.*?)</td>", ann.send(f"{path}/members").page)
     found = {re.sub(r" ?<.*", "", name): f"{name} {more}" for name, more in rows}
-    assert str(found).count("Has voted") == len(MEMBERS) - len(UNKNOWN)
+    assert str(found).count("Has voted") == len(MEMBERS)
     assert found.keys() == {name for name, _ in MEMBERS}
     for name, address in MEMBERS:
         assert (REASON if address in UNKNOWN else "Has voted") in found[name]

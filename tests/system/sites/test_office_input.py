@@ -83,7 +83,7 @@ def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: AnyCluste
     assert "the closing time 2020-01-01 10:00 UTC is in the past" in ben.send(past, seal).text
     assert "seal the vote" in ben.send(past).text  # it can still be changed
     seal = {"action": "seal", "revision": ben.revision(path)}
-    ann.send(f"{path}/members", {"revision": seal["revision"]}, file=lines)
+    ann.replace_list(path, lines)
     assert "Someone else has changed this vote" in ben.send(path, seal).text
     seal["revision"] = ben.revision(path)
     assert {ben.send(path, seal).location, cid.send(path, seal).location} == {path}

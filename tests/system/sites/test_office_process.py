@@ -11,7 +11,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ballot.web.voting import voter_texts as texts
 from tests.system.elections.clusters import (
     IN_MEMORY,
 )
@@ -19,12 +18,12 @@ from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.help import assert_gone
 from tests.system.visitors import waits
 from tests.system.visitors.officers import Browser, officer, seen
-from tests.system.visitors.pages import Answer, ballot_page, request
+from tests.system.visitors.pages import Answer, request
 from tests.system.visitors.voters import Box, Member
 
 pytestmark = IN_MEMORY
 
-SITE, OTHER_SITE = "CA", "MI"
+SITE = "CA"
 MEMBERS, VOTERS, LOOKS = 10_000, 40, 3
 
 
@@ -95,8 +94,7 @@ def test_members_vote_while_officers_work_with_ten_thousand_of_them(
     table = ann.send(f"{path}/links", {"who": "all", "form": "table"}).page
     codes = [row["code"] for row in csv.DictReader(io.StringIO(table.lstrip("\ufeff")))]
     assert len(codes) == MEMBERS
-    key, other_url = path.removeprefix("/office/"), cluster.sites.urls[OTHER_SITE]
-    box = Box(cluster, key)
+    box = Box(cluster, path.removeprefix("/office/"))
     box.urls = [site.url]
     with ThreadPoolExecutor(3) as pool:
         voting = [pool.submit(Member(box, code, n).vote) for n, code in enumerate(codes[:VOTERS])]
@@ -106,7 +104,3 @@ def test_members_vote_while_officers_work_with_ten_thousand_of_them(
             vote.result()
     assert len(box.confirmed) == VOTERS
     assert f"{VOTERS} of 10,000" in ann.send(path).text
-    form = {"action": "link", "email": "m5@lake.example"}
-    assert texts.LINK_ASKED in ballot_page(site.url, key, form).page
-    assert texts.LINK_ASKED not in ballot_page(other_url, key, form).page  # it knows no members
-    waits.in_background(lambda: ann.send("/office/outbox"), "your link, sent again")

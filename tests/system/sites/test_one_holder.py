@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import threading
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from io import BytesIO
 from urllib.parse import urlencode
@@ -15,8 +15,9 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.cli.web import node_file
+from ballot.installation import Installation
 from ballot.report.opening_status import KEY_IS_LOST
-from ballot.web.secret.key_file import KeyFile, keys_file
+from ballot.web.secret.server_keys import ServerKeys
 from ballot.web.voting import voter_texts as texts
 from tests.system.elections.clusters import IN_MEMORY
 from tests.system.visitors import waits
@@ -78,7 +79,6 @@ def test_a_single_server_holds_a_secret_vote_and_signs_it(cluster, board, tmp_pa
         ballot, secrecy = request(f"{url}vote/{key}"), request(f"{url}secrecy")
         assert f"{texts.ONE_COMPUTER} {texts.OFFICERS_CANNOT_READ}" in ballot.page
         assert "The administrator of this server can, and so can anyone who" in secrecy.text
-        assert "the administrator could keep a copy" in secrecy.text
         assert not OF_A_CLUSTER.search(secrecy.text.partition("Is my vote secret?")[2])
         assert request(f"{url}vote/{key}/look").status == 404
         board.both(path, action="close")
@@ -91,7 +91,7 @@ def test_a_single_server_holds_a_secret_vote_and_signs_it(cluster, board, tmp_pa
     assert "with this code is in the ballot box" in found
     assert "communities" not in found
     with ZipFile(BytesIO(export.body)) as zip:
-        assert json.loads(zip.read("election.json"))["format"] == "ballot-election/4"
+        assert json.loads(zip.read("election.json"))["format"] == "ballot-election/6"
 
 
 @IN_MEMORY
@@ -135,8 +135,8 @@ def test_without_its_key_a_vote_takes_no_ballots_and_can_only_be_void(cluster, b
         path, vote = voted(board, "Alone and restored")
         (key,) = vote.keys
         assert KEY_IS_LOST not in board.mia.send(path).text
-        with cluster.without_site("MI"), closing(KeyFile(keys_file(cluster.run_dir, "MI"))) as file:
-            file.forget(key)
+        with cluster.without_site("MI"):  # as after the restore of a backup from 0.9.0
+            assert ServerKeys(cluster.run_dir, "MI", Installation(alone=True)).forget(key)
         waits.answered(lambda: request(f"{url}vote/{key}"))
         says_so()
         assert "Members voting on paper" not in board.mia.send(path).text

@@ -14,9 +14,9 @@ from ballot.election.messages import (
     ValidateElection,
 )
 from ballot.i18n.language import languages
-from ballot.report.stages import STAGES
 from ballot.web.secret.key_file import load_key
 from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_states import STATES
 from otp.testing import eventually
 from tests.ballot.log_events import decode_events
 from tests.support.browser import PHONE, check_page, expect
@@ -52,7 +52,7 @@ def test_officers_hold_a_secret_vote(cluster, tmp_path):
     refused = uli.send(path, {"action": "seal", "revision": uli.revision(path)})
     assert "at least 5 members" in refused.text
     six = few + b"Abe\nBo\nCy\nDee\n"
-    una.send(f"{path}/members", {"revision": uli.revision(path)}, file=six)
+    una.replace_list(path, six)
     uli.seal(path)
     key = path.removeprefix("/office/")
     vote = SecretVote.of_officers(cluster, key, codes=codes())
@@ -166,7 +166,7 @@ def test_a_secret_vote_in_a_browser(cluster, browser):
     page.locator("a.other").first.click()  # its link knows which ballot was cast
     expect(page.get_by_text(texts.SAME_THERE)).to_be_visible()
     load(page, f"{sites['TX']}vote/{vote.key}#{code}")
-    expect(page.get_by_text(STAGES["open"].present)).to_be_visible()
+    expect(page.get_by_text(STATES["counts"].while_open)).to_be_visible()
     choose(page, "c", "abstain")
     expect(page.get_by_text(texts.REPLACES)).to_be_visible()
     step(page, texts.CAST, texts.IN_THE_BOX)

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from ballot.election.codes import code_hash, new_code
-from ballot.report.stages import STAGES
 from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_states import STATES
 from tests.support.browser import PHONE, check_page, expect
 from tests.system.elections.clusters import (
     IN_MEMORY,
@@ -77,7 +77,7 @@ def test_bad_requests_get_one_clear_answer_and_reveal_nothing(cluster: AnyCluste
         guesses = [pool.submit(answer, code=new_code(os.urandom(10))) for _ in range(200)]
         Member(made, made.codes[1], 2).vote()
         assert all(texts.WRONG_CODE in guess.result() for guess in guesses)
-    assert STAGES["open"].present in answer(code=made.codes[1], action="status")
+    assert STATES["counts"].while_open in answer(code=made.codes[1], action="status")
     assert texts.NO_SUCH_VOTE in ballot_page(made.urls[0], "no/where").page
     made.close_by_schedule()
     made.check()
@@ -192,14 +192,14 @@ def test_choices_go_along_to_another_community(cluster: MemoryCluster, browser: 
         page.get_by_role("button", name=texts.CHECK).click()
         expect(page.get_by_text(texts.NO_ANSWER)).to_be_visible()
         page.locator(".away").get_by_role("link", name="NY").click()
-        expect(page.get_by_text(STAGES["open"].missing)).to_be_visible()
+        expect(page.get_by_text(STATES["no ballot"].while_open)).to_be_visible()
         assert page.url.startswith(cluster.sites.urls["NY"])
         step(page, texts.CHECK, texts.IS_THIS_IT)
         assert page.locator(".chosen").first.inner_text().split() == ["1", "a", "2", "c"]
         step(page, texts.CAST, texts.IN_THE_BOX)
     made.confirmed[code] = "a", "yes"
     load(page, f"{cluster.sites.urls['TX']}vote/{made.key}#{code}")
-    expect(page.get_by_text(STAGES["open"].present)).to_be_visible()
+    expect(page.get_by_text(STATES["counts"].while_open)).to_be_visible()
     page.close()
     made.close_by_schedule()
     made.check()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import re
 import secrets
 from collections.abc import Mapping
@@ -74,6 +75,17 @@ class Browser:
         found = re.search(r'name="revision" value="(\d+)"', self.send(path).page)
         assert found
         return found[1]
+
+    def replace_list(self, path: str, content: bytes) -> Answer:
+        """Uploads a draft's members, and confirms them if asked. Returns the page with the list."""
+        read = self.send(
+            f"{path}/members", {"revision": self.revision(f"{path}/members")}, file=content
+        )
+        if found := re.search(r'id="new-list">(.*?)</form>', read.page, re.DOTALL):
+            fields = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', found[1])
+            form = {name: html.unescape(value) for name, value in fields}
+            assert self.send(f"{path}/members", {**form, "answer": "save"}).location
+        return read
 
     def seal(self, path: str) -> None:
         done = self.send(path, {"action": "seal", "revision": self.revision(path)})

@@ -9,6 +9,8 @@ from tests.support.browser import expect
 if TYPE_CHECKING:
     from playwright.sync_api import Page
 
+SKIP_PAUSE = "document.getAnimations().forEach(each => each.finish())"
+
 
 def load(page: Page, url: str) -> None:
     """Opens the link of a member."""
@@ -18,7 +20,13 @@ def load(page: Page, url: str) -> None:
     expect(page.locator("form.ballot")).to_have_count(1)
 
 
+def skip_pause(page: Page) -> None:
+    """Ends the second in which new buttons ignore taps."""
+    page.evaluate(SKIP_PAUSE)
+
+
 def step(page: Page, button: str, heading: str) -> None:
     """Presses a button, and waits for the heading of the next step."""
+    skip_pause(page)
     page.get_by_role("button", name=button).click()
     expect(page.get_by_role("heading", name=heading).first).to_be_visible()

@@ -7,3 +7,11 @@ for (const link of document.querySelectorAll("a.language")) {
   link.search = query;
   link.hash = location.hash;
 }
+// "Skip to content" must not replace that part of the address either, or a reload would lose it.
+document.querySelector(".skip").addEventListener("click", event => {
+  const main = document.querySelector("main");
+  event.preventDefault();
+  main.tabIndex = -1;
+  main.style.outline = "none";
+  main.focus();
+});

@@ -21,6 +21,7 @@ document.addEventListener("click", event => {
 });
 document.addEventListener("submit", event => {
   if (event.target.dataset.stays) return;  // the answer is a download, and no page
+  if (losesText(event.target)) return;  // the browser asks first, and the officer may stay
   setTimeout(() => event.target.querySelectorAll("button").forEach(button => button.disabled = true));
 });
 addEventListener("pageshow", () => document.querySelectorAll("button").forEach(button => button.disabled = false));
@@ -30,23 +31,29 @@ for (const button of document.querySelectorAll("[data-print]")) {
 }
 addEventListener("hashchange", signIn);
 signIn();
-// The server may stand in another time zone than the officer.
+// The server may stand in another time zone than the author. Other officers must be able to look at
+// the form without changing it.
 const zone = document.getElementById("time_zone");
-if (zone && !zone.value && zone.list) {
+if (zone && !zone.value && "guess" in zone.dataset) {
   const here = Intl.DateTimeFormat().resolvedOptions().timeZone;
   zone.value = [...zone.list.options].find(option => (option.dataset.name ?? option.value) === here)?.value ?? "";
 }
+// A link, or a button of another form, would drop what was typed. So would leaving a merged ballot paper.
+const TYPED = ".paper *, textarea, input:not([type=search], [type=radio], [type=checkbox], [type=password])";
+const unsent = new Set(document.querySelectorAll("#others ~ form.paper"));
+const losesText = sent => !sent?.dataset.stays && [...unsent].some(form => form !== sent);
+let leavesWith = null;  // the form that is being sent
+document.addEventListener("input", ({target}) => {
+  if (target.form?.getAttribute("method") === "post" && !target.form.dataset.stays && target.matches(TYPED)) unsent.add(target.form);
+});
+document.addEventListener("submit", event => leavesWith = event.target);
+addEventListener("beforeunload", event => {
+  if (losesText(leavesWith)) event.preventDefault();
+  else unsent.delete(leavesWith);
+  leavesWith = null;
+});
 // A browser cannot point at a wrong field that is folded away.
 document.addEventListener("invalid", event => event.target.closest("details")?.setAttribute("open", ""), true);
-// "None of these" needs a single seat: see `QuestionForm.has_one_seat`.
-document.addEventListener("input", event => {
-  const question = event.target.closest(".question-form");
-  if (!question) return;
-  const seats = question.querySelector("[name^=seats]").value.trim();
-  const hasOneSeat = question.querySelector("[data-one-seat]:checked") || ["", "1"].includes(seats);
-  const option = question.querySelector(".for-one-seat");
-  option.hidden = !hasOneSeat && !option.control.checked;
-});
 // Votes by share cannot be secret, and new votes are.
 document.addEventListener("change", event => {
   const secret = document.querySelector("input[name=secret]");

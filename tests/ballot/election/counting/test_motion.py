@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from ballot.cluster.versions import level_of
 from ballot.election.counting.motion import corrected
@@ -62,7 +64,7 @@ def test_officers_cannot_decide_a_motion_that_a_rule_has_settled(members, majori
     ("fields", "level"), [({}, 10), ({"tie1": ""}, 6), ({"quorum1": "50%", "majority1": "2/3"}, 5)]
 )
 def test_only_votes_that_need_the_rule_shut_out_older_versions(tmp_path, fields, level):
-    sealed = tied(**fields).sealed
+    sealed = replace(tied(**fields).sealed, edition=UNSET)
     assert level_of(sealed) == level
     files = encoded(exported(tmp_path, KEY, sealed, (), CountInputs()))
     assert (b"ballot-election/3" in files["election.json"]) == (level == 10)

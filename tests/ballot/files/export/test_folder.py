@@ -182,7 +182,7 @@ def test_broken_json_is_named_by_its_line(tmp_path: Path) -> None:
     with raises(FileError, "JSON", file=tmp_path / "election.json", line=3):
         load(tmp_path)
     (tmp_path / "election.json").write_bytes(b"\xff\xfe\xfd")
-    with raises(FileError, "UTF-16", file=tmp_path / "election.json", line=None):
+    with raises(FileError, "UTF-16", file=tmp_path / "election.json", line=1):
         load(tmp_path)
     (tmp_path / "election.json").write_text("[" * 100_000)
     assert complaint(tmp_path) == "election.json: Expected `object`, got `array`"
@@ -246,7 +246,7 @@ def test_faults_of_the_definition(tmp_path: Path, changes: dict[str, Any], says:
         ('{"n":1,"r":[],"x":"blank"}', "a ballot must have exactly one of r, a, v, s and x"),
         ('{"n":1,"x":"lost"}', "a ballot of kind x needs one mark, one of blank, overvote"),
         ('{"n":1,"r":[],"p":""}', "the precinct p is empty"),
-        ('{"n":1,"r":[["\udc81"]]}', "is not in UTF-8 or Windows-1252"),
+        ('{"n":1,"r":[["\udc81"]]}', "is not all in UTF-8, UTF-16 or Windows-1252"),
     ],
 )
 def test_faults_of_a_ballot_are_named_by_their_line(tmp_path: Path, line: str, says: str) -> None:

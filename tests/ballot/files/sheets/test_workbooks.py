@@ -258,7 +258,7 @@ def test_no_sheet_is_skipped_silently(tmp_path):
     write_xlsx(file, Remarks=[["see the paper"]], Styles=VOTES)
     assert any("but not 'Remarks'" in note for note in load_election(file).notes)
     write_xlsx(file, Votes=[["see the paper"]], Styles=VOTES)
-    with pytest.raises(AmbiguousTable, match="'Votes' is not clear"):
+    with pytest.raises(AmbiguousTable, match="sheet=Styles"):
         load_election(file)
 
 

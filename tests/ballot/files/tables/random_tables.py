@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.tally import count
+from ballot.election.edition import with_edition
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
 from ballot.election.scores import scores_to_choice
 from ballot.files.formats.plain import plain_contest
@@ -20,6 +21,7 @@ SURNAMES = ["Ames, Ann", "Bird, Ben", "Cole, Carla", "Dahl, Dora", "O'Hara, Finn
 YEARS = ["2021", "2022", "2023", "2024", "2025"]
 VOTERS = ["Moss", "Reed", "Hill", "Lane", "Wood", "Lake", "Ford", "Dale", "Shaw", "West"]
 REMARKS = ["", "", "", "good luck, all", "late", "thanks", "sorry, I was ill", "see you"]
+RANKED = ("irv", "schulze", "stv-scottish-wigm")
 FORMS = {
     "irv": ["ranks", "names", "choices", "numbers", "list", "long", "turned", "words"],
     "approval": ["marks", "marks", "list", "list", "long", "turned", "words"],
@@ -64,6 +66,7 @@ class RandomTable(NamedTuple):
 
     - read: the values of `--read` that state its shape
     - is_plain: it has one heading line, ballots, and at most a column for time and voter
+    - may_be_refused: an error is right too, as for lines such as `13: 5,4,1`
     """
 
     text: str
@@ -75,6 +78,8 @@ class RandomTable(NamedTuple):
     read: tuple[str, ...]
     is_plain: bool
     by_lot: bool
+    seats: int = 1
+    may_be_refused: bool = False
 
 
 def random_table(seed: int) -> RandomTable:
@@ -86,46 +91,52 @@ def random_table(seed: int) -> RandomTable:
     names = rng.sample(pool, rng.randint(2, min(6, len(pool))))
     # Candidates are not equally popular, so that most elections have a clear winner.
     favour = {name: rng.random() for name in names}
-
-    def liked(most: int) -> list[str]:
-        order = sorted(names, key=lambda name: favour[name] + rng.random(), reverse=True)
-        return order[:most]
-
-    ballots: list[dict[str, int]] = []
-    """The rank, mark or score of each candidate."""
-    for _ in range(rng.randint(5, 40)):
-        if method == "irv":
-            chosen = liked(rng.choice([len(names), rng.randint(1, len(names))]))
-            ballots.append({name: rank for rank, name in enumerate(chosen, start=1)})
-        elif method == "star":
-            ballots.append(
-                {name: min(5, int(3 * favour[name] + 4 * rng.random())) for name in names}
-            )
-        else:
-            ballots.append(
-                dict.fromkeys(liked(1 if method == "plurality" else rng.randint(1, 3)), 1)
-            )
+    ballots = random_ballots(rng, method, favour, rng.randint(5, 40))
     if form == "numbers" and sum(_has_gap(names, ballot) for ballot in ballots) < 3:
         form = "names"  # such lists of candidate numbers look like ranks
     if form in ("tally", "places"):
         ballots *= VOTES_FOR_ONE
-    winners, by_lot = _result(method, names, ballots)
+    winners, by_lot = result_of(method, names, ballots)
     read = [f"shape={SHAPES[form]}"]
     if form == "words":
         words, rows = _in_words(rng, method, names, ballots)
         head, read = names, [*read, f"words={'>'.join(words)}"]
     elif form == "long":
-        head, rows = _long(rng, method, ballots)
+        head, rows = long_rows(rng, method, ballots)
     elif form == "turned":
-        head, rows = _turned(rng, method, names, ballots)
+        head, rows = turned_rows(rng, method, names, ballots)
     elif form == "places":
         head, rows = _by_place(rng, names, ballots)
     else:
-        head, rows = _rows(rng, form, names, ballots)
+        head, rows = rows_of(rng, form, names, ballots)
     text, is_plain = _written(rng, form, head, rows)
     # These shapes may get a question, however simple the table is.
     is_plain &= form not in ("turned", "words", "places") and (form != "long" or method == "irv")
     return RandomTable(text, method, form, names, winners, len(ballots), (*read,), is_plain, by_lot)
+
+
+def random_ballots(
+    rng: random.Random, method: str, favour: dict[str, float], number: int
+) -> list[dict[str, int]]:
+    """Returns the rank, mark or score of each candidate on each ballot.
+
+    `favour` says how popular each candidate is, from 0 to 1.
+    """
+    names = [*favour]
+
+    def liked(most: int) -> list[str]:
+        order = sorted(names, key=lambda name: favour[name] + rng.random(), reverse=True)
+        return order[:most]
+
+    def ballot() -> dict[str, int]:
+        if method in RANKED:
+            chosen = liked(rng.choice([len(names), rng.randint(1, len(names))]))
+            return {name: rank for rank, name in enumerate(chosen, start=1)}
+        if method == "star":
+            return {name: min(5, int(3 * favour[name] + 4 * rng.random())) for name in names}
+        return dict.fromkeys(liked(1 if method == "plurality" else rng.randint(1, 3)), 1)
+
+    return [ballot() for _ in range(number)]
 
 
 def _has_gap(names: list[str], ballot: dict[str, int]) -> bool:
@@ -133,24 +144,26 @@ def _has_gap(names: list[str], ballot: dict[str, int]) -> bool:
     return numbers != list(range(1, len(numbers) + 1))
 
 
-def _result(
-    method: str, names: list[str], ballots: list[dict[str, int]]
+def result_of(
+    method: str, names: list[str], ballots: list[dict[str, int]], seats: int = 1, vacant: str = ""
 ) -> tuple[tuple[str, ...], bool]:
-    contest = plain_contest(Path("x"), method, [Candidate(name, name) for name in names], 1)
+    """Returns the winners, and whether a lot was drawn. `vacant` can leave seats vacant."""
+    candidates = [Candidate(name, name, none_of_the_above=name == vacant) for name in names]
+    definition = Definition("x", plain_contest(Path("x"), method, candidates, seats))
     choices = Choices((_choice(method, ballot), 1) for ballot in ballots)
-    result = count(Definition("x", contest), choices)
+    result = count(with_edition(definition) if vacant else definition, choices)
     return result.winners, any(tie.by == "lot" for tie in result.ties)
 
 
 def _choice(method: str, ballot: dict[str, int]) -> Choice:
-    if method == "irv":
+    if method in RANKED:
         return Choice("r", tuple((name,) for name in ballot))
     if method == "star":
         return scores_to_choice(ballot, Contest("x", method, (), Rules(max_score=5)))
     return Choice("a" if method == "approval" else "v", (tuple(ballot),))
 
 
-def _rows(
+def rows_of(
     rng: random.Random, form: str, names: list[str], ballots: list[dict[str, int]]
 ) -> tuple[list[str], list[list[str]]]:
     """Returns headings and rows, without other columns."""
@@ -197,7 +210,7 @@ def _in_words(
     return words, rows
 
 
-def _long(
+def long_rows(
     rng: random.Random, method: str, ballots: list[dict[str, int]]
 ) -> tuple[list[str], list[list[str]]]:
     """Returns headings, and a row for each rank, score or mark."""
@@ -213,7 +226,7 @@ def _long(
     return lines[0], lines[1:]
 
 
-def _turned(
+def turned_rows(
     rng: random.Random, method: str, names: list[str], ballots: list[dict[str, int]]
 ) -> tuple[list[str], list[list[str]]]:
     """Returns a heading for each ballot, and a row for each candidate."""

@@ -44,7 +44,7 @@ def test_comments_add_no_ballots(tmp_path, around, table):
         "# of ballot,Ida,Jon\n1,1,2\n2,1,2\n3,2,1\n",
         "# of votes,Ida,Jon\n2,1,2\n1,2,1\n",
         "# Your ranking\nIda\nIda,Kim\nJon,Ida\n",
-        "# Captain\nJon\nIda\nIda\n",
+        "# Captain\nIda\nJon\nIda\n",
         "Paper,Ida,Jon\n#1,1,2\n#2,1,2\n#3,2,1\n",
         "Paper,Ida,Jon\n#a,1,2\n#b,1,2\n#c,2,1\n",
         "Paper,Ida,Jon\na,1,2\nb,1,2\n#N/A,2,1\n",

@@ -46,7 +46,7 @@ def dominion(cell="{}"):
 def read(tmp_path, lines, *options, **more):
     file = tmp_path / "cvr.csv"
     file.write_text("\n".join(lines) + "\n")
-    return load_election(file, told=told(options), confirm_defaults=True, **more)
+    return load_election(file, told=told(options), **more)
 
 
 def rankings(data):
@@ -114,7 +114,7 @@ def test_a_line_with_sums_among_the_ballots_is_an_error(tmp_path):
 def test_numbered_options_stay_candidates(tmp_path):
     options = "Mon (1),Mon (2),Tue (1),Tue (2)"
     poll = read(tmp_path, [options, "1,0,0,1", "1,0,0,0", "0,1,1,0"], method="approval")
-    ranked = read(tmp_path, [options, "1,,,", "1,,,", "1,,,", "1,2,3,4", "2,1,4,3"])
+    ranked = read(tmp_path, [options, "1,,,", "1,,,", "1,,,", "1,2,3,4", "2,1,4,3"], "shape=grid")
     assert [*counted(poll).winners] == [*counted(ranked).winners] == ["Mon (1)"]
 
 

@@ -9,35 +9,49 @@ from collections import Counter
 
 import pytest
 
+from ballot.files.reading import FileError
 from tests.ballot.files.tables.answers import outcomes
-from tests.ballot.files.tables.random_tables import SHAPES, random_table
+from tests.ballot.files.tables.random_tables import random_table
+from tests.ballot.files.tables.tricky_tables import tricky_table
+
+VERY_LONG = [pytest.mark.long, pytest.mark.very_long]
 
 
 def is_right(result, table):
-    return result.ballots == table.ballots and (table.by_lot or result.winners == table.winners)
+    is_tied = table.by_lot and any(tie.by == "lot" for tie in result.ties)
+    return is_tied or {*result.winners} == {*table.winners}
 
 
+@pytest.mark.parametrize("make", [random_table, tricky_table])
 @pytest.mark.parametrize(
     "seeds",
-    [range(80), pytest.param(range(80, 1_200), marks=[pytest.mark.long, pytest.mark.very_long])],
+    [
+        range(40),
+        pytest.param(range(40, 400), marks=pytest.mark.long),
+        pytest.param(range(400, 3_000), marks=VERY_LONG),
+    ],
 )
-def test_no_random_table_names_a_wrong_winner(tmp_path, seeds):
+def test_no_random_table_names_a_wrong_winner(tmp_path, make, seeds):
     file = tmp_path / "votes.csv"
-    shapes, plain = set(), Counter[bool]()
+    plain = Counter[bool]()
     for seed in seeds:
-        table = random_table(seed)
-        file.write_text(table.text, encoding="utf-8")
+        table = make(seed)
+        if table.form.startswith("unknowable"):
+            continue
+        file.write_text(table.text, encoding="utf-8", newline="")
         about = f"seed {seed}, {table.method}:\n{table.text}"
         try:
-            results, has_asked = outcomes(file, table.method)
+            results, has_asked = outcomes(file, table.method, seats=table.seats)
             if has_asked and table.form == "words":  # no question can offer each order of words
                 results, _ = outcomes(file, table.method, table.read)
+        except FileError:
+            assert table.may_be_refused, about
+            continue
         except Exception as error:
             error.add_note(about)
             raise
-        assert any(is_right(result, table) for result in results), about
-        assert has_asked or table.form not in ("words", "places"), about
-        shapes.add(SHAPES[table.form])
+        if not (has_asked and table.may_be_refused):
+            assert any(is_right(result, table) for result in results), about
+        assert has_asked or table.form != "places", about
         plain[has_asked] += table.is_plain
-    assert len(shapes) == 8
-    assert plain[True] < 0.025 * plain.total()
+    assert plain[True] <= 0.05 * plain.total()

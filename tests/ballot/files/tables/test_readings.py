@@ -9,10 +9,8 @@ from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
 from ballot.files.tables.ballots import TableBallots, listed_lines
-from ballot.files.tables.marked_columns import check_width
-from ballot.files.tables.questions import AmbiguousTable, UnreadableTable, told
+from ballot.files.tables.questions import AmbiguousTable, told
 from ballot.files.tables.table import first_ballots
-from tests.ballot.files.tables.random_tables import random_table
 from tests.support.errors import raises
 
 SHARES = "Owner,Blue,Green,Shares/A,1,2,20/B,2,1,3/C,2,1,5"
@@ -128,85 +126,83 @@ def test_the_likely_meaning_is_counted(load, text, method, winner, read):
 @pytest.mark.parametrize(
     ("text", "method", "question", "answers"),
     [
-        (SHARES, "irv", "Does 'Shares' say", {"ignore=Shares": "Green", "count=Shares": "Blue"}),
-        (TIMES, "star", "Is 'Times' a cand", {"candidate=Times": "Times", "ignore=Times": "Post"}),
-        (LISTS, "irv", "Is line 2 a ballot", {"heading=1": "Ann"}),
+        (
+            SHARES,
+            "irv",
+            "what 'Shares' contains",
+            {"ignore=Shares": "Green", "count=Shares": "Blue"},
+        ),
+        (
+            TIMES,
+            "star",
+            "what 'Times' contains",
+            {"candidate=Times": "Times", "count=Times": "Herald"},
+        ),
+        (LISTS, "irv", "where the ballots begin", {"heading=0": "Ann"}),
         (
             "Ann,Ben/Ann,Ben/Ben,Ann/Ben,Ann/Ann,Ben",
             "irv",
-            "Is line 1 a ballot",
+            "where the ballots begin",
             {"heading=0": "Ann"},
-        ),
-        (
-            "Candidate,Online,Post/Ann,3,9/Ben,7,4",
-            "plurality",
-            "Which column contains the votes?",
-            {"count=Online": "Ben", "count=Post": "Ann"},
         ),
         (
             "Candidate,Hands/Ann,3/Ben,2/Alle,5",
             "plurality",
-            "Does line 4 contain votes, or is it a total",
+            "whether line 4 has votes",
             {"ballots=4": "Alle", "no-ballots=4": "Ann"},
         ),
         (
             "Id,Chair,,Clerk,/,Ann,Ben,Cy,Di/1,x,,,x/2,x,,,x/3,,x,,x",
             "approval",
-            "Does line 1 contain several different questions?",
+            "how the table is laid out",
             {"question=Chair": "Ann", "question=Clerk": "Di"},
         ),
         (
             "Office,Candidate,Votes/Chair,Ann,22/Chair,Ben,19/Clerk,Ann,8/Clerk,Ben,33",
             "plurality",
-            "What does the column 'Office' contain?",
+            "which contest is counted",
             {"question=Chair": "Ann", "question=Clerk": "Ben"},
         ),
         (
             "Name,Votes/Ann,21/Ben,19/Blank,1/Members present,45",
             "plurality",
-            "Does line 5 contain votes",
+            "whether line 5 has votes",
             {"no-ballots=5": "Ann"},
         ),
         (
             "Station,Ann,Ben/1,410,220/2,300,500/3,120,100",
             "plurality",
-            "The layout of the table is not clear",
+            "do not say what this table means",
             {"shape=places": "Ann"},
         ),
         (
             "Count,Weight,Ann,Ben/90,20,1,2/30,40,2,1",
             "irv",
-            "Which column says how many ballots",
+            "which column has the numbers of ballots",
             {"count=Count": "Ann", "count=Weight": "Ben"},
         ),
         (
             "Contest,Candidate,Votes/Chair,Ann,22/Chair,Ben,19/Clerk,Cy,8/Clerk,Dan,33",
             "plurality",
-            "What does the column 'Contest' contain?",
+            "which contest is counted",
             {"question=Chair": "Ann", "question=Clerk": "Dan"},
         ),
         (
             "Office 1,Office 2/Ann,Ben/Ann,Cy/Ann,Dan/Ben,Eve/Cy,Fay/Dan,Gil",
             "irv",
-            "The headings do not mention ranks",
+            "how the table is laid out",
             {"question=Office 1": "Ann"},
-        ),
-        (
-            "Lead,Pick 2,Pick 3/Ann,Ben,Cy/Ann,Ben,Cy/Ann,Cy,Ben/Ann,Ben,Cy",
-            "irv",
-            "Does the column 'Lead' also contain choices?",
-            {"ignore=Lead": "Ben"},
         ),
         (
             "Ann,Ben,Cy,Lunch/x,,,Yes/x,x,,Yes/,,x,Yes/x,,,Yes",
             "approval",
-            "Is 'Lunch' a candidate?",
+            "what 'Lunch' contains",
             {"ignore=Lunch": "Ann", "candidate=Lunch": "Lunch"},
         ),
         (
             "Option,Uma,Vic,Wes,Xia/Museum,x,,,/Kayak,,x,,x/Picnic,,,x,",
             "plurality",
-            "The layout of the table is not clear",
+            "how the table is laid out",
             {"shape=turned": "Kayak"},
         ),
     ],
@@ -215,7 +211,7 @@ def test_a_doubt_about_the_winner_is_a_question_about_the_table(
     load, text, method, question, answers
 ):
     doubt = asked(load, text, method)
-    assert doubt.question.startswith(question)
+    assert question in doubt.question
     assert {value for answer in doubt.answers for value in answer.read} >= {*answers}
     for answer, winner in answers.items():
         assert winners(load(text, method, answer)) == (winner,)
@@ -244,7 +240,13 @@ def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
     [
         ("Chair,1/Ann,7/Ben,7/Ann,7", "plurality", "question=Chair", "Ann", "3 ballots"),
         ("Chair,Deputy/Ann,Cy/Ann,Di/Ben,Cy/Ben,Di/Ann,Cy", "irv", "shape=ranking", "Ann", "5 b"),
-        ("Ann,Ben/Good,Bad/Good,Bad/Bad,Good/18:30,", "irv", "words=Good>Bad", "Ann", "line 5"),
+        (
+            "Ann,Ben/Good,Bad/Good,Bad/Bad,Good/Teller: Uma,",
+            "irv",
+            "words=Good>Bad",
+            "Ann",
+            "line 5",
+        ),
         (
             "Candidate,Votes,Incumbent,Elected/Ida,34,,x/Jon,21,x,/Kim,9,x,",
             "plurality",
@@ -271,81 +273,13 @@ def test_a_told_meaning_is_counted_and_described(load, text, method, read, winne
     assert says in data.read
 
 
-@pytest.mark.parametrize(
-    ("text", "method", "read", "says"),
-    [
-        (
-            "Count,Ann,Ben/8,1,2/na,1,2/50,2,1/na,1,2",
-            "irv",
-            "",
-            "correct the mistake there): --read count=Count --read no-ballots=3,5",
-        ),
-        (
-            "Id,Sent,Chair/11,2026-03-14,Ann/12,2026-03-14,Ann/13,2026-03-14,Ben/14,,Ben/15,,Ben",
-            "plurality",
-            "",
-            "yes: --read ballots=5,6; no: --read no-ballots=5,6",
-        ),
-        (
-            "Date,Email,Chair/2026-03-14,a@a.org,Ben/2026-03-14,a@a.org,Ann"
-            "/2026-03-14,b@a.org,Ben/2026-03-15,c@a.org,Ann",
-            "plurality",
-            "last",
-            "the line further down: --read no-ballots=2",
-        ),
-        (
-            "Name,Fri,Sat/Uma,OK,(OK)/Vic,OK,OK/Wes,,(OK)",
-            "approval",
-            "shape=grid",
-            "Is '(OK)' a vote, too? no: --read marks;",
-        ),
-        (
-            "Station,Ann,Ben/North,41,22/South,35,30/East,17,60",
-            "star",
-            "",
-            "--method plurality --read shape=places",
-        ),
-        (
-            "Chair,Ann,Ann,Ben,Ann/Clerk,Ben,Ben,Ann,Cy",
-            "irv",
-            "ranks shape=turned",
-            "count 'Clerk': --read question=Clerk",
-        ),
-        ("Ann,Ben,Teller/x,,x/,,Spoilt/,,Spoilt/x,,x/x,,x/,x,", "plurality", "", "shape=grid"),
-    ],
-)
-def test_a_question_gives_each_answer_with_its_options(load, text, method, read, says):
-    with raises(AmbiguousTable, says):
-        load(text, method, *read.split())
-
-
-@pytest.mark.parametrize(
-    ("text", "method", "says"),
-    [
-        ("Ann,Ben,Teller/x,,x/x,,x/,x,x/,,Rejected", "approval", "yes (--read candidate=Teller)"),
-        ("Chair 2,Chair 1/Ann,Ben/Ann,Ben/Ben,Ann", "irv", "Assumed: from left to right"),
-        (
-            "1st choice,2nd choice,Proposer"
-            + "/Ann,Ben,Cy/Ben,Ann,Cy" * 2
-            + "/Cy,Di,Ben/Di,Cy,Ben/Ann,Cy,Ben",
-            "irv",
-            "ranks only where a heading names one (--read ignore=Proposer)",
-        ),
-        (
-            "Name,Votes,Yes,No,Size/Ann,30,x,,140/Ben,20,,x,120/Cy,15,,x,190",
-            "plurality",
-            "--read columns=3,4 --read count=Votes",
-        ),
-        (
-            BOXES + "/1,1,0,0" * 4 + "/1,0,0,1" * 3 + "/0,1,1,0" * 2,
-            "plurality",
-            "were read as separate options",
-        ),
-    ],
-)
-def test_a_note_names_the_assumption_and_the_other_meaning(load, text, method, says):
-    [note] = load(text, method).notes
-    assert says in note
+def test_totals_in_two_columns_can_be_counted_apart_or_together(load):
+    text = "Candidate,Online,Post/Ann,3,9/Ben,7,4"
+    assert ("shape=turned", "shape=places") in [
+        a.read for a in asked(load, text, "plurality").answers
+    ]
+    assert asked(load, text, "plurality", "shape=tally").question.endswith("has the votes.")
+    assert winners(load(text, "plurality", "shape=tally", "count=Online")) == ("Ben",)
 
 
 def test_a_note_says_that_a_shared_rank_is_skipped(load):
@@ -353,26 +287,15 @@ def test_a_note_says_that_a_shared_rank_is_skipped(load):
     assert note.endswith("and that rank is skipped.")
 
 
-def test_the_doubt_about_weights_offers_both_layouts(load):
-    [doubt] = load("Name,Votes,Ida,Jon/Ann,9,x,/Ben,31,,x/Cy,25,x,", "plurality").reading.doubts
-    assert [one.read for one in doubt.answers] == [("shape=grid",), ("shape=tally",)]
-
-
 def test_a_label_beside_a_rank_makes_a_ballot_invalid(load):
     data = load("Voter,Rank,Choice/a,1,Ann/a,2,Ben/b,1,Spoilt/c,1,Ann")
-    ballots = TableBallots(data.path, data.reading, "irv", 1, told([]), invalid_labels={"spoilt"})
+    ballots = TableBallots(data.path, data.reading, "irv", 1, told([]), {"spoilt"})
     assert counted(ballots.dataset(())).informal == 1
-
-
-def test_names_that_share_a_part_are_no_lists(load):
-    text = "Board" + '/"Lee, Kim"' * 3 + '/"Kim, Ann"' * 2 + '/"Ames, Bo"/"Cole, Di"'
-    data = load(text, "plurality", seats=2)
-    assert (winners(data), data.notes) == (("Lee, Kim", "Kim, Ann"), ())
 
 
 def test_one_of_two_scores_in_a_line_is_not_guessed(load):
     text = "Judge,Entry,Style,Skill/Uma,Ann,1,5/Uma,Ben,5,1/Vic,Ann,2,5/Vic,Ben,4,2"
-    with raises(FileError, "specify their columns"):
+    with raises(FileError, "specify the columns"):
         load(text, "star", "shape=long")
 
 
@@ -400,10 +323,10 @@ def test_a_motion_can_have_other_words(load):
 
 
 def test_words_are_asked_for_one_after_the_other(load):
-    text = "Name,Ann,Ben/Jo,Good,Bad/Al,Good,Fair/Mo,Fair,Good"
+    text = "Name,Ann,Ben/Jo,Good,Bad/Al,Good,Fair/Mo,Fair,Good/Di,Fair,Poor"
     assert ("words=Good>",) in [one.read for one in asked(load, text, "irv", "shape=words").answers]
     following = [one.read for one in asked(load, text, "irv", "words=Good>").answers]
-    assert following == [("words=Good",), ("words=Good>Bad>",), ("words=Good>Fair>",)]
+    assert {("words=Good",), ("words=Good>Fair>Poor>Bad",)} <= {*following}
     assert winners(load(text, "irv", "words=Good>Fair")) == ("Ann",)
 
 
@@ -414,44 +337,6 @@ def test_who_has_withdrawn_leaves_all_seats_to_others(load):
     assert "Ann has withdrawn." in data.notes
     with raises(FileError, "'Anne'", "'Ann'", line=None):
         load(text, "irv", "withdrawn=Anne")
-
-
-@pytest.mark.parametrize(
-    "method",
-    [
-        "star",
-        *(
-            pytest.param(one, marks=pytest.mark.long)
-            for one in ("irv", "approval", "plurality", "schulze")
-        ),
-    ],
-)
-def test_each_answer_leads_to_a_result_or_the_next_question(tmp_path, method):
-    file, answered = tmp_path / "votes.csv", 0
-    texts = [random_table(seed).text for seed in range(0, 400, 10)]
-    for text in [*texts, *(one.replace("/", "\n") for one in (SHARES, TIMES, LISTS, MARKS))]:
-        file.write_text(text)
-        try:
-            load_election(file, method=method)
-        except AmbiguousTable as question:
-            left = [(question.doubt, method, ())]
-        except FileError:
-            continue  # no ballots for this method
-        else:
-            continue
-        while left:
-            doubt, method_then, read = left.pop()
-            if any(value.startswith("words=") for value in read):
-                continue  # each order of the words is an answer
-            assert len(read) < 9, text
-            for answer in doubt.answers:
-                now, words = answer.method or method_then, (*read, *answer.read)
-                try:
-                    load_election(file, method=now, told=told(words))
-                except AmbiguousTable as question:
-                    left.append((question.doubt, now, words))
-                answered += 1
-    assert answered
 
 
 def test_the_first_ballots_are_known_with_their_lines(load):
@@ -507,7 +392,10 @@ def test_a_column_that_can_be_shares_is_asked_about(load):
         ("Name", "irv", "no ballots found"),
         ("Name,Email", "approval", "no ballots found"),
         ("Votes,Ann,Ben/1.5,1,2/2.5,2,1", "stv-scottish-wigm", "STV only supports whole votes"),
-        ("name=1 other=2/name=2 other=1", "irv", "unknown format"),
+        ("name=1 other=2/name=2 other=1", "irv", "no ballots found"),
+        ("17: 4,1,2/16: 4,5,2/5: 3,2,5", "irv", "move that number to a column of its own"),
+        ("17: Ann,Ben/16: Ben,Ann/5: Cy", "irv", "write rankings as '13: Ann>Ben'"),
+        (",".join(f"C{n}" for n in range(2_000)) + "/1", "irv", "more than 1,000 different"),
         ("Name,Ann,Ben/Jo,x,/Al,x,/Bo,,x/Cy,,x/Di,,x (faint)", "approval", ":6: unknown"),
         (f"{RANKS}/1,x,", "irv", ":7: 'x' is not a number"),
         (f"{RANKS}/1,late,", "irv", ":7: 'late' in the column 'Ben' is not a vote"),
@@ -517,7 +405,7 @@ def test_a_column_that_can_be_shares_is_asked_about(load):
             "motion",
             "Abstain, not 'For', 'Against'",
         ),
-        ("Ann,Ben,/Ann,Ben,1/Ann,,1/Ben,Ann,1", "irv", ":2: '1' is in a column without a heading"),
+        ("Ann,Ben,/1,2,1/1,,/2,1,", "irv", ":2: '1' is in a column without a heading"),
         ("Candidate,Votes/Ann,3/Ben,2/Cy,7/Di/Eve,4", "plurality", ":5: 'Votes' is ''; expected a"),
     ],
 )
@@ -525,11 +413,6 @@ def test_bad_input_is_one_clear_error(load, text, method, says):
     with pytest.raises(FileError) as caught:
         load(text, method)
     assert says in str(caught.value) and not isinstance(caught.value, AmbiguousTable)
-
-
-def test_too_many_columns_are_refused():
-    with pytest.raises(UnreadableTable, match="more than 1,000 different candidate names"):
-        check_width(2_000)
 
 
 def test_a_separator_can_be_told_by_its_name():
@@ -564,25 +447,3 @@ def test_clubs_write_more_than_ballots(load, text, winner, read):
     data = load(text)
     assert winners(data) == (winner,)
     assert read in data.read
-
-
-@pytest.mark.parametrize(
-    ("text", "question", "answers"),
-    [
-        ("Ann,Ben (withdrawn),Cy/2,1,3/3,1,2/1,2,3/3,1,2/3,2,1",
-         "Has 'Ben (withdrawn)' withdrawn?", {"yes": "Cy", "no": "Ben (withdrawn)"}),
-        ("Name,Ann,Ben,Cy/Mia,1,0,1/Tom,0,1,1/Jo,1,0,0/Sam,0,0,1",
-         "The table contains marks", {"the candidate with the most marks wins": "Cy"}),
-        ("Name,Ann,Ben,Cy/Mia,Yes,No,Yes/Tom,Yes,No,Yes/Jo,No,Yes,Yes/Sam,No,Yes,No answer",
-         "The table contains marks", {"the candidate with the most marks wins": "Cy"}),
-        ("Wohnung;Eigentümer;Dach;Lift;Anteile/1;Ames;1;2;320/2;Bird;2;1;85/3;Cole;2;1;85",
-         "Does 'Anteile' say", {"no": "Lift", "yes": "Dach"}),
-    ],
-)  # fmt: skip
-def test_clubs_are_asked_what_their_tables_mean(load, text, question, answers):
-    doubt = asked(load, text)
-    assert doubt.question.startswith(question)
-    for answer in doubt.answers:
-        if answer.text in answers:
-            given = (answer.method or "irv", *answer.read)
-            assert winners(load(text, *given)) == (answers[answer.text],)

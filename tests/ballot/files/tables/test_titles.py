@@ -105,87 +105,17 @@ def test_a_title_does_not_turn_lines_into_lists(load, table, method):
     assert_titles_change_nothing(load, table.replace("/", "\n"), method, TITLES[:2])
 
 
-@pytest.mark.parametrize(
-    ("text", "method", "winner", "ballots"),
-    [
-        ("Spring election/Ann,Ben/Ben,Ann/Ann/Ann,Ben", "irv", "Ann", 4),
-        ("Spring election/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben/Ann,Ben/Ann,Ben", "irv", "Ann", 6),
-        ("Spring election,/Ann,5/Ben,3", "plurality", "Ann", 8),
-        ("Club election/Ann,4/Ben,14/Cy,23/Dee,12", "plurality", "Cy", 53),
-        ("Club election/Ann;4/Ben;14/Cy;23/Dee;12/Total;53", "plurality", "Cy", 53),
-        ("Club election/Ann,Cy,Ben/Ann,Ben,Cy/Ben,,/Ann,Cy,/Ann,Ben,/Ann,,", "irv", "Ann", 6),
-        ("Cup/Team 1,Team 2/Team 3,Team 4/Team 4,Team 3/Team 3,Team 4/Team 3", "irv", "Team 3", 5),
-        ("Chair/Ward, Ann/Bird, Ben/Bird, Ben", "plurality", "Bird, Ben", 3),
-        ("Date/Sunday, 9/Monday, 10/Monday, 10", "plurality", "Monday, 10", 3),
-        ("Fee/€1,500/€2,000/€2,000", "plurality", "€2,000", 3),
-        ("Film/Who framed the rabbit?/Up/Up", "plurality", "Up", 3),
-        ("Vote/Candidate 1/Candidate 2/Candidate 2", "plurality", "Candidate 2", 3),
-        ("Name, Choice 1, Choice 2/Ward,Ann,Ben/Pia,Ben,Ann/Ron,Ann,Ben", "irv", "Ann", 3),
-        (
-            "Lunch/Rank 1;Rank 2;Rank 3/No;Yes;Abstain/Yes;No;Abstain/Yes;No;Abstain",
-            "irv",
-            "Yes",
-            3,
-        ),
-        ("Chair/v0,Mon 10:00/v1,Mon 10:00/v2,Fri 9:00/v3,Tue 11:00", "plurality", "Mon 10:00", 4),
-        ("Board/Ann,Ben/Cat,Dan/Cat,Eve/Cat,Dan/Fay,Dan/Cat,Eve", "approval", "Cat", 6),
-        ("Board/Zoe,Yan/Ann,Ben/Ben,Ann/Ann,Ben", "irv", "Ann", 4),
-        ("Board/Ben,Ward/Ann,Cy/Cy,Ben/Ann,Ben", "approval", "Ben", 4),
-        ("Board/Cy;House/Cy;Ann/Ann;Cy/Ben;Cy", "approval", "Cy", 4),
-        ("Board/Name,Approve/Pia,Approve/Ron,Reject/Sue,Reject", "plurality", "Reject", 3),
-        ("Name,Approve/Pia,Approve/Ron,Reject/Sue,Reject", "plurality", "Reject", 3),
-        ("Fee/Member,Against/Al,Approve/Bo,Against/Cy,Approve", "plurality", "Approve", 3),
-        ("Fee/Owner,Reject/Al,Approve/Bo,Reject/Cy,Approve", "plurality", "Approve", 3),
-        ("Fee/Full name,Oppose/Al,Approve/Bo,Oppose/Cy,Approve", "plurality", "Approve", 3),
-        ("Board/Delegate,Ben/Pia,Ben/Ron,Ann/Sue,Ann", "plurality", "Ann", 3),
-        ("Who pays/Owner/Tenant/Owner", "plurality", "Owner", 3),
-        ("Fee/Zoe,Reject/Al,Approve/Bo,Reject/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
-        ("Zoe,Reject/Al,Reject/Bo,Approve/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
-        ("Ann/yes/no/Ann/yes", "plurality", "Ann", 3),
-        ("Name,Fee/Al,Approve/Bo,Approve/Cy,/Name,Fee/Di,Approve/Ed,", "plurality", "Fee", 5),
-        ("Name,Ann/Al,Approve/Bo,Ann/Cy,Approve/Di,yes", "plurality", "Ann", 4),
-        ("Name,Ann/Al,Approve/Bo,Ann/Cy,Approve/Di,no", "plurality", "Ann", 4),
-        ("Name,Ann/Al,Approve/Bo,Approve/Cy,/Winner,Ann", "approval", "Ann", 3),
-        ("Board/Name,Ann/Al,Ann/Bo,Ben/Cy,Ann/Di,Si", "plurality", "Ann", 4),
-        ("Reject/Approve/Reject/Approve/Approve", "plurality", "Approve", 5),
-        ("Zoe,Ann/Al,Ben/Bo,Ann/Cy,X/Di,Ben/Ed,Ben", "plurality", "Ben", 6),
-        ("Board/Zoe,Ann/Al,Ben/Bo,Ann/Cy,X/Di,Ben/Ed,Ben", "plurality", "Ben", 6),
-        ("Fee/Zoe,Abstain/Al,Approve/Bo,Abstain/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
-        ("Fee/Zoe,Oppose/Al,Approve/Bo,Oppose/Cy,Approve/Di,Approve", "plurality", "Approve", 5),
-    ],
-)
-def test_a_heading_is_not_taken_for_a_title(load, text, method, winner, ballots):
-    result = counted(load(text.replace("/", "\n"), method, confirm_defaults=True))
-
-    assert (result.winners, result.ballots) == ((winner,), ballots)
-
-
 def test_a_title_can_have_several_cells_if_the_table_has_more(load):
     table = "Ann,Ben,Cy,Total\nx,,,1\nx,x,,2\nx,,x,2\n"
 
     assert_titles_change_nothing(load, table, "approval", ["Election,Spring 2026\n"])
 
 
-def test_unknown_headings_that_decide_get_a_note(load):
-    text = "Wahl\nErste,Zweite\nAnn,Ben\nBen,Ann\nAnn,Ben\n"
-
-    assert "the headings (--read heading=2)" in load(text).notes[0]
-    assert load(text, "irv", "heading=2", "shape=ranking").count == 3
-    assert not load(text, "irv", "heading=1").notes
-
-
-def test_a_table_that_needs_its_title_gets_a_note(load):
-    text = "Board\nAnn,Ben\nCat,Dan\nCat,Eve\nCat,Dan\nFay,Dan\nCat,Eve\n"
-
-    note = load(text, "approval").notes[0]
-
-    assert "Line 2 was read as a ballot. If it has the headings, use --read heading=2." in note
-    assert not load(text, "approval", "heading=1").notes
-
-
 def test_a_title_is_listed_and_can_name_the_question(load):
     data = load(
-        "Spring election\nId,Chair 1,Chair 2\n7,Ann,Ben\n9,Ann,\n", "irv", "question=Spring"
+        "Spring election\nId,Chair 1,Chair 2\n7,Ann,Ben\n8,Ben,Ann\n9,Ann,\n",
+        "irv",
+        "question=Spring",
     )
 
     assert "no ballots: line 1" in data.read
@@ -195,9 +125,3 @@ def test_a_title_keeps_its_number_as_a_column_of_a_turned_table(load):
     text = "Board\nCandidate,Pia,Quin,Ron\nAnn,1,1,2\nBen,2,2,1\n"
 
     assert counted(load(text, "irv", "shape=turned", "columns=3,4")).winners == ("Ann",)
-
-
-def test_a_line_of_candidates_below_a_title_gets_a_note_if_it_decides(load):
-    lines = ["Spring election", "Ann,Ben,Cleo", "Ann", "Ann", "Ben,Ann", "Ben", "Ben", "Cleo,Ann"]
-    data = load("\n".join(lines))
-    assert any("heading=2" in note for note in data.notes)

@@ -95,7 +95,7 @@ def test_members_can_want_nobody() -> None:
 def test_the_form_comes_back_as_it_was_sent() -> None:
     sent: dict[str, Any] = {name: getattr(PAPER, name) for name in ("title", "time_zone")}
     for number, question in enumerate(PAPER.questions, start=1):
-        for name in {*QuestionForm.__struct_fields__} - {"statements"}:
+        for name in {*QuestionForm.__struct_fields__} - {"statements", "ordinary"}:
             sent[f"{name}{number}"] = getattr(question, name).replace("\n", "\r\n")
     assert draft_of(sent) == PAPER
 
@@ -119,16 +119,16 @@ def test_the_form_comes_back_as_it_was_sent() -> None:
             {"questions": (QuestionForm(method="irv", candidates="A\nnone of these", none="1"),)},
             "twice",
         ),
+        ({"questions": (QuestionForm(quorum="many"),)}, "not a quorum"),
         (
             {
                 "questions": (
-                    QuestionForm(method="approval", candidates="A\nB", seats="2", none="1"),
+                    MOTION,
+                    QuestionForm(title="Q", method="irv", candidates="A\nB", choices="all"),
                 )
             },
-            "one seat",
+            "Question 2: The number",
         ),
-        ({"questions": (QuestionForm(quorum="many"),)}, "not a quorum"),
-        ({"questions": (MOTION, QuestionForm(title="Q", choices="all"))}, "Question 2: The number"),
         (
             {"questions": (QuestionForm(method="approval", candidates="A\nB", quorum="3"),)},
             "does not use a quorum",

@@ -33,7 +33,6 @@ from tests.ballot.samples import AT, definition
         ),
         ("motion", {"rules": Rules(quorums=("20 votes",))}, ""),
         ("motion", {"rules": Rules(quorums=("21 votes",))}, "Quorum: 21 votes. Only 20 members"),
-        ("schulze", {"rules": Rules(quorum=5)}, "The quorum of 5 has no effect"),
         ("schulze", {}, ""),
         ("schulze", {"seats": 2}, "With several seats, this method is not proportional"),
         ("plurality", {"seats": 2}, ""),

@@ -63,14 +63,14 @@ def test_nothing_is_taken_from_another_persons_columns(text):
     ],
 )
 def test_unclear_columns_are_a_question_until_an_officer_chooses(text):
-    people = table_of(text.encode(), "list.csv", [])
+    people = table_of(text.encode(), "list.csv")
     with pytest.raises(UnclearColumns, match=people.headings[1]):
         list_of(people, [])
     assert list_of(with_uses(people, ["0:name"]), []).members[0].name == "Ann"
 
 
 def test_other_peoples_addresses_are_not_preselected():
-    people = table_of(b"Name,Emergency email\nAnn,p@x.org", "list.csv", [])
+    people = table_of(b"Name,Emergency email\nAnn,p@x.org", "list.csv")
     assert [column.use for column in columns_of(people, None)] == ["name", ""]
 
 

@@ -35,7 +35,7 @@ def test_a_removed_member_can_return_without_a_warning():
 
 
 def test_the_warnings_stay_short():
-    warnings = listed_twice(Member(number=n, name=f"Eva {n % 30}") for n in range(900))
+    warnings = listed_twice(Member(number=n, name=f"Eva {n % 130}") for n in range(900))
     assert len(warnings) == GROUPS_SHOWN + 2 and max(map(len, warnings)) < 200
 
 
@@ -44,3 +44,19 @@ def test_long_numbers_that_differ_only_at_the_end_are_two_members():
     uploaded = read_list(f"member no,name,email\n{rows}".encode(), "list.csv", [])
     sent_back = read_list(uploaded.text().encode(), "list.csv", [])
     assert len(uploaded.members) == len(sent_back.members) == 2
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("Zoë Díaz,a@x.example", "Zoe Diaz,b@x.example"),
+        ("François Müller,", '"Müller, François",'),
+        ("Jörg Müller,", "Joerg Mueller,"),
+        ("Robert Lee,lee@x.example", "Bob Lee,Lee@x.example"),
+        ("Zoë Díaz,a@x.example", "Zoe Diaz,a@x.example"),
+    ],
+)
+def test_other_spellings_and_shared_addresses_are_named_once(first, second):
+    members = read_list(f"name,email\n{first}\n{second}\n".encode(), "list.csv", []).members
+    warning, _ = listed_twice(members)
+    assert all(each.name in warning for each in members)

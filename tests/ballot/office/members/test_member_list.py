@@ -16,7 +16,7 @@ from ballot.office.members.member_list import mail_address, members_of, shared_l
 def members(folder, text):
     file = folder / "list.csv"
     file.write_text(text)
-    return [(member.name, member.email) for member in members_of(read_people(file), [])]
+    return [(member.name, member.email) for member in members_of(read_people(file))]
 
 
 @pytest.mark.parametrize("heading", ["email", "E-Mail", "Mailadresse", "e_mail", "Email address"])
@@ -100,7 +100,7 @@ def test_a_line_that_could_hide_a_member_is_named(tmp_path, text, says):
 def test_a_name_is_no_total(tmp_path, name):
     text = f'name,email\n"{name}",\nBo,b@x.org\n007,bond@x.org\n'
     (tmp_path / "list.csv").write_text(text)
-    assert totals(members_of(read_people(tmp_path / "list.csv"), [])) == []
+    assert totals(members_of(read_people(tmp_path / "list.csv"))) == []
 
 
 @pytest.mark.parametrize("name", ["Ann & Bo Lee", "Ann und Bo Lee", "Ann Lee\nBo Lee", "Ann+Bo"])
@@ -178,11 +178,11 @@ def test_the_only_address_of_a_list_can_be_wrong(tmp_path):
     file = tmp_path / "members.csv"
     file.write_text("name,email\nAnn,ann at example.org\n")
     with pytest.raises(OfficeError, match=r"2.*“ann at example.org”.*email"):
-        members_of(read_people(file, []), [])
+        members_of(read_people(file, []))
 
 
 def test_the_error_names_the_line_of_an_odd_address(tmp_path):
     file = tmp_path / "members.csv"
     file.write_text("name,email\nAnn,ann@example.org\nBen,a:b@example.org\nCy,c@example.org\n")
     with pytest.raises(OfficeError, match=r"3.*“a:b@example.org”.*email"):
-        members_of(read_people(file), [])
+        members_of(read_people(file))

@@ -36,19 +36,19 @@ def rows(people):
 def test_a_student_number_reveals_a_repeat_and_tells_namesakes_apart(read, heading):
     lines = "71,Jo Lee,a@x.org\n72,Jo Lee,b@x.org\n72,J. Lee,c@x.org\n"
     people = read(f"{heading},Name,Email\n{lines}")
-    warning, _ = listed_twice(members_of(people, []))
+    warning, _ = listed_twice(members_of(people))
     assert warning.startswith("The member number 72 is on the list more than once")
     assert columns_of(people, None)[0].use == "number"
 
 
 def test_a_member_number_beats_a_student_number(read):
-    (member,) = members_of(read("Student ID,Member number,Name\n71,5,Jo Lee\n"), [])
+    (member,) = members_of(read("Student ID,Member number,Name\n71,5,Jo Lee\n"))
     assert member.member_id == "5"
 
 
 def test_a_student_id_names_a_proxy_only_if_no_name_does(read):
     people = read("Student ID,Name,Proxy\nbo,Ann,\n72,Bo,\n73,Cy,Bo\n74,Di,72\n")
-    members = with_proxies(people, members_of(people, []))
+    members = with_proxies(people, members_of(people))
     assert [each.proxy.name for each in members[2:]] == ["Bo", "Bo"]
 
 
@@ -65,7 +65,7 @@ def test_a_student_id_names_a_proxy_only_if_no_name_does(read):
 )
 def test_a_whole_number_finds_its_member_first(read, typed, names):
     text = "Member number,Name,Email\n5,Ann,731003@x.org\n00731003,Bo,\nAB-12,Cy,\n,Di,\n"
-    assert [each.name for each in find_members(typed, members_of(read(text), []))] == names
+    assert [each.name for each in find_members(typed, members_of(read(text)))] == names
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_voter_file_gives_no_second_code_by_another_column(read, first, then):
 
 
 def test_a_number_that_was_saved_with_a_decimal_is_the_same_number(read):
-    members = members_of(read("Member number,Name\n7101.0,Ann\n71010,Bo\n7101,Cy\n7.000,Di\n"), [])
+    members = members_of(read("Member number,Name\n7101.0,Ann\n71010,Bo\n7101,Cy\n7.000,Di\n"))
     for typed, names in {"7101": ["Ann", "Cy"], "71010": ["Bo"], "7000": ["Di"]}.items():
         assert [each.name for each in find_members(typed, members)] == names
     assert "Ann (no address) and Cy" in listed_twice(members)[0]

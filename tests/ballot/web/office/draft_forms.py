@@ -9,6 +9,8 @@ from ballot.office.draft.form import DraftForm, QuestionForm
 from tests.ballot.office.mails import KEY
 
 PAGE = f"/office/{KEY}"
+CONFIRMED = {"asked": "list", "answer": "save"}
+"""The fields with which a list of members replaces the saved one."""
 MOTION = QuestionForm(title="A new boat?")
 
 

@@ -61,9 +61,15 @@ def test_the_hidden_fields_of_an_old_form_have_no_effect():
     assert sealed(posted(seats1="2", quorum1_shown="", quorum1_part1="10%")) == sealed(posted())
 
 
-@pytest.mark.parametrize("old", [{"seats": "2"}, {"method": "schulze", "quorum": "25%"}])
-def test_an_old_draft_keeps_its_meaning_when_it_is_saved_again(site, old):
-    draft(site[1], replace(STAR, **old))
+def test_an_old_draft_shows_a_quorum_that_its_method_ignores_and_cannot_be_sealed(site):
+    draft(site[1], replace(STAR, method="schulze", quorum="25%"))
+    assert "does not use a quorum or a majority" in save(site)
+    save(site, quorum1="")
+    assert not sealed(stored(site))[0].contest.rules.quorum
+
+
+def test_an_old_draft_keeps_its_meaning_when_it_is_saved_again(site):
+    draft(site[1], replace(STAR, seats="2"))
     (before,) = sealed(stored(site))
     save(site)
     assert sealed(stored(site)) == [before]

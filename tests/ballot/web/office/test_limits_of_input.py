@@ -26,7 +26,15 @@ from ballot.web.office import backup_page, new_list
 from ballot.web.voting.ballot_form import fields
 from tests.ballot.web.board_site import PATH, board_site, words
 from tests.ballot.web.office.anns_site import site
-from tests.ballot.web.office.draft_forms import MOTION, PAGE, ann, paper_with, ranking, send
+from tests.ballot.web.office.draft_forms import (
+    CONFIRMED,
+    MOTION,
+    PAGE,
+    ann,
+    paper_with,
+    ranking,
+    send,
+)
 from tests.support.errors import raises
 
 __all__ = ["ann", "site"]  # fixtures
@@ -60,8 +68,13 @@ def test_a_draft_beyond_a_limit_says_so_and_can_be_changed_or_deleted(ann, sente
 
 @pytest.mark.parametrize("part", [DraftForm, QuestionForm])
 def test_each_field_has_a_limit(part):
-    for name in {*part.__struct_fields__} - {"questions"}:
+    for name in {*part.__struct_fields__} - {
+        "questions",
+        "ordinary",
+    }:  # only names of candidates count
         long = {name: "1" * 20_001}
+        if name in ("seats", "choices", "none", "bloc"):  # a motion does not have these
+            long |= {"method": "approval"}
         if name == "candidates":
             long = {"method": "irv", name: f"Ann\n{long[name]}"}
         if name == "statements":
@@ -182,7 +195,7 @@ def test_deleted_names_are_in_no_file(ann, action):
     if action == "delete":
         client.post(PAGE, data={"action": "delete"})
     else:
-        client.post(f"{PAGE}/members", data={"revision": "0", "text": "name\nAnn\n"})
+        client.post(f"{PAGE}/members", data={"revision": "0", "text": "name\nAnn\n", **CONFIRMED})
     assert b"Zenobia" not in stored()
 
 

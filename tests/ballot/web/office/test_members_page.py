@@ -9,7 +9,7 @@ import pytest
 from ballot.client import new_id
 from ballot.election.messages import Ballot, CastBallot
 from ballot.report.action_words import REVEALS_BALLOT
-from tests.ballot.web.board_site import KEY, PATH, board_site, words
+from tests.ballot.web.board_site import KEY, PATH, Client, board_site, words
 from tests.ballot.web.office.test_second_officer import vote_for
 
 MEMBERS = f"{PATH}/members"
@@ -42,6 +42,19 @@ def test_the_page_and_its_button_warn_that_an_invalid_ballot_is_revealed(board):
     assert REVEALS_BALLOT in words(page) and f'data-sure="{REVEALS_BALLOT}' in page
 
 
+@pytest.mark.long
+def test_the_form_is_kept_if_the_writers_stop_answering_during_the_change(board, monkeypatch):
+    command = Client.command
+
+    async def fail(client, sent, *, timeout):
+        board.writers[sent.key].silent = True
+        return await command(client, sent, timeout=timeout)
+
+    monkeypatch.setattr(Client, "command", fail)
+    page = board.press("Ann", MEMBERS, action="add", text="name\nUma Vale")
+    assert page.status_code == 503 and "Uma Vale" in words(page.text)
+
+
 def selected(board, number):
     field = f"member{number}"
     return {field: re.search(f'name="{field}" value="([^"]*)"', board.send("Ann", MEMBERS).text)[1]}
@@ -69,7 +82,7 @@ def test_officers_see_which_ballots_were_declared_invalid(board):
     board.both(action="close")
     board.both(MEMBERS, action="invalid", **selected(board, 1))
     board.both(MEMBERS, action="valid", **selected(board, 2))
-    assert "(66.7%). 1 ballot was declared invalid" in words(board.send("Ann").text)
+    assert "(33.3%). 1 ballot was declared invalid" in words(board.send("Ann").text)
     board.both(action="certify")
     page = words(board.send("Ann", MEMBERS).text)
     assert "Zoe Quill Ballot declared invalid" in page and "Yan Rook Has voted" in page

@@ -43,6 +43,7 @@ from ballot.web.office import backup_page, context, mail_pages, members_page
 from ballot.web.office.buttons import OfficersForm
 from ballot.web.office.context import Visit
 from tests.ballot.web.office.anns_site import TOKEN, Cluster, site
+from tests.ballot.web.office.draft_forms import CONFIRMED
 
 __all__ = ["site"]  # fixtures
 
@@ -89,6 +90,8 @@ def test_a_list_that_a_full_disk_refused_can_be_sent_again(site, monkeypatch):
         form = {"text": "name,email\nZoe,zoe@lake.example\n", "revision": revision}
         return client.post(f"/office/{KEY}/members", data=form).text
 
+    office.store.replace_members(KEY, [])
+
     def revision(page):
         return re.search(r'name="revision" value="(\d+)"', page)[1]
 
@@ -126,12 +129,13 @@ def hidden_fields(page):
 )
 def test_an_officer_decides_about_hidden_rows(site, tmp_path, kind, answer, members):
     client, office = site
-    path, before = f"/office/{KEY}/members", office.store.members(KEY)
+    path = f"/office/{KEY}/members"
+    office.store.replace_members(KEY, [])
     files = {"list": (f"list.{kind}", write_hidden(tmp_path, kind).read_bytes())}
     page = client.post(path, data={"revision": "0"}, files=files).text
     assert "2 hidden rows: leave them out?" in page
     assert re.findall(r"<th>(\w+)</th><td>", page) == ["Bo", "Cy"]
-    assert office.store.members(KEY) == before
+    assert office.store.members(KEY) == []
     page = client.post(path, data={**hidden_fields(page), "answer": answer}).text
     assert f"{len(members)} members on {len(members)} lines" in page
     assert [each.name for each in office.store.members(KEY)] == members
@@ -145,7 +149,8 @@ def test_a_total_below_the_list_has_a_button_to_leave_it_out(site, total):
     page = client.post(f"/office/{KEY}/members", data={"revision": "0", "text": text}).text
     assert "does not look like a name. Is it the total at the bottom of the list?" in page
     for answer, number in (("keep", 3), ("leave-out", 2)):
-        fields = {**hidden_fields(page), "answer": answer, "revision": str(3 - number)}
+        office.store.replace_members(KEY, [])
+        fields = {**hidden_fields(page), "answer": answer}
         answered = client.post(f"/office/{KEY}/members", data=fields).text
         assert f"{number} members on {number} lines" in answered
         assert "The column “votes” is not used, because each member has one vote." in answered
@@ -466,9 +471,10 @@ def test_a_copy_of_a_vote_by_share_is_one_and_no_run_off(site):
 @pytest.mark.parametrize("number", ["9" * 30, "9" * 5_000])
 def test_a_page_with_an_odd_revision_changes_nothing(site, number):
     client, office = site
-    for page, form in [("members", {"text": "name\nZoe\n"}), ("paper", {"title": "New"})]:
+    members = {"text": "name\nZoe\n", **CONFIRMED}
+    for page, form in [("members", members), ("paper", {"title": "New"})]:
         answer = client.post(f"/office/{KEY}/{page}", data={**form, "revision": number})
-        assert "Someone else has changed this vote" in answer.text
+        assert "has changed" in answer.text
     assert len(office.store.members(KEY)) == 2
 
 
@@ -601,4 +607,4 @@ def test_officers_count_ballots_on_paper_and_nobody_else_does(site):
     assert "Ann wins" in client.post("/office/count", **sent).text
     client.cookies.clear()
     answer = client.post("/office/count", **sent, follow_redirects=False)
-    assert answer.headers["location"] == "/office"
+    assert answer.status_code == 403 and "Ann wins" not in answer.text

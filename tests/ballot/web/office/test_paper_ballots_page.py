@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from ballot.election.messages import WithdrawCandidate
 from ballot.office.database import Member, Proxy
 from ballot.office.draft.form import QuestionForm
 from ballot.report.opening_status import KEY_IS_LOST
@@ -83,6 +84,15 @@ def test_going_back_keeps_the_numbers_and_damaged_ballots_are_refused(board):
         answer = board.press("Ann", DESK, **fields | {"read2": damaged}, action="count")
         assert 'role="alert"' in answer.text
     assert not board.state(CHAIR).paper_ballots.counted_at
+
+
+@pytest.mark.long
+def test_a_spreadsheet_that_was_read_before_a_withdrawal_must_be_uploaded_again(board):
+    fields = hidden(upload(board))
+    board.command("Ann", CHAIR, WithdrawCandidate, candidate="lea")
+    page = board.press("Ann", DESK, **fields, action="correct").text
+    assert "Choose a spreadsheet with the ballots for “Chair”" in page
+    assert 'name="read1"' not in page and 'name="read2"' in page
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ from itertools import product
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from ballot.election import majorities
 from ballot.election.quorum import without_words
@@ -104,8 +105,8 @@ def test_saving_the_page_changes_no_stored_rule(site, majority, quorum, method, 
     question = QuestionForm(method=method, majority=majority, quorum=quorum)
     draft(site[1], question, shares=shares)
     before = stored(site)
-    save(site)
-    assert stored(site) == before and site[1].store.vote(KEY).revision == 1
+    save(site, title="Changed")
+    assert stored(site) == replace(before, title="Changed")
 
 
 def meaning(name, formula, shares):

@@ -371,13 +371,13 @@ def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp
     with board_site(tmp_path, ("Ann",)) as board:
         board.press("Ann", action="open")
         writer, other = board.writers[TREASURER], ((3, vote_for("nia")),)
-        honest = writer.done
+        honest = writer.commands._apply_rules
 
-        def dishonest(command, token):
+        def dishonest(command, *more):
             is_box = isinstance(command, m.CountSlips)
-            return honest(replace(command, ballots=other) if is_box else command, token)
+            return honest(replace(command, ballots=other) if is_box else command, *more)
 
-        monkeypatch.setattr(writer, "done", dishonest)
+        monkeypatch.setattr(writer.commands, "_apply_rules", dishonest)
         enter_box(board)
         assert [*board.state(TREASURER).choices] == [vote_for("nia")]
         page = words(board.send("Ann").text)
@@ -418,7 +418,8 @@ def test_the_list_has_further_pages_and_all_proxies(board):
 
     def load(revision):
         text = "\n".join(["name,proxy", *lines])
-        board.press("Ann", f"{path}/members", text=text, revision=revision)
+        confirmed = {"asked": "list", "answer": "save"}
+        board.press("Ann", f"{path}/members", text=text, revision=revision, **confirmed)
 
     load("0")
     link, listed = f"{path}/members", []

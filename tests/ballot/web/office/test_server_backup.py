@@ -65,11 +65,17 @@ def test_after_a_restore_officers_are_asked_to_tell_the_members(board):
     page = words(board.send("Ann", f"{PATH}/mail").text)
     assert "Later ballots and changes are missing. Tell all members" in page
 
+    first, second = (board.press("Ann", f"{PATH}/mail", action="restored") for _ in range(2))
+    assert "emails have been queued" in first.text
+    assert "nobody left" in second.text
+    outbox = words(board.send("Ann", "/office/outbox").text)
+    assert "please vote again with the same link" in outbox
+
 
 @pytest.mark.long
 def test_after_a_restore_the_ballot_and_the_page_of_the_vote_say_so_first(board):
     board.both(action="open")
-    assert "was restored" not in board.send("", f"/vote/{CHAIR}").text
+    assert "changes are missing" not in board.send("", f"/vote/{CHAIR}").text
     event = BackupRestored(2, "CA-A-1", AT, recovered=True, backup_at=AT)
     board.writers[CHAIR].ledger.projections.apply([event])
     ballot = words(board.send("", f"/vote/{CHAIR}").text)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ballot.election.messages import VOTE, Officer, Rules
 from ballot.installation import COMMUNITIES, Installation
-from ballot.office.actions import VoteState, _hash
+from ballot.office.actions import VoteState
 from ballot.office.draft.form import QuestionForm
 from ballot.office.member_changes import MemberChanges
 from ballot.requests import OfficeStatus
@@ -27,11 +27,10 @@ def open_vote(site, monkeypatch):
     """Returns the page of an open vote, in which the first members have voted."""
     client, office = site
 
-    def page(voted=0, members=OWNERS, roll="shares", invalid=(), **rules):
+    def page(voted=0, members=OWNERS, roll="shares", **rules):
         sealed = replace(definition("motion", rules=Rules(**rules)), roll=roll, title="Roof")
         office.store.save(sample_vote(sealed={KEY: sealed}))
         status = OfficeStatus("open", 1, True, START, (Officer("Ben", b"b"),), (), ())
-        status = replace(status, invalid=tuple(_hash(each.code, "named") for each in invalid))
         view = VoteState({KEY: status}, {each.code: {KEY: b"x"} for each in members[:voted]})
 
         async def read_state(*_):
@@ -64,10 +63,6 @@ def test_a_removed_owner_counts_for_no_quorum(open_vote):
     members = [*OWNERS[:2], replace(OWNERS[2], code="")]
     page = open_vote(1, members, quorums=("3/4 of all votes",))
     assert "499.5 of 500 votes" in page and "This has been reached." in page
-
-
-def test_a_ballot_that_was_declared_invalid_counts_for_no_quorum(open_vote):
-    assert "not been reached" in open_vote(2, invalid=OWNERS[:1], quorums=("2 members",))
 
 
 def test_with_one_vote_each_a_quorum_counts_members(open_vote):

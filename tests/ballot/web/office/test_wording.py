@@ -1,6 +1,5 @@
 """What officers paste is kept whole or refused, and shown where they seal it."""
 
-import re
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,7 @@ from msgspec.structs import replace
 import ballot
 from ballot.cluster.versions import LEVELS, level_of
 from ballot.election.validation import definition_problem
-from ballot.office.draft.form import METHODS, BadDraft, definitions, form_of
+from ballot.office.draft.form import METHODS, definitions, form_of
 from tests.ballot.office.mails import KEY
 from tests.ballot.web.office.anns_site import site
 from tests.ballot.web.office.draft_forms import MOTION, PAGE, ann, paper_with, ranking, send
@@ -64,13 +63,8 @@ def test_questions_move_with_their_unsaved_text(ann):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seats", ["1", "3"])
-def test_none_of_these_is_offered_where_it_is_accepted(ann, seats):
+def test_none_of_these_works_with_every_method(seats):
     for method in sorted(METHODS.keys() - {"motion"}):
-        question = replace(ranking(5), method=method, seats=seats)
-        page = send(ann, paper_with(question), "add").text
-        is_offered = "hidden" not in re.search(r"<label[^>]*for-one-seat[^>]*>", page)[0]
-        try:
-            is_accepted = bool(definitions(paper_with(replace(question, none="1")), KEY))
-        except BadDraft:
-            is_accepted = False
-        assert is_offered == is_accepted, method
+        question = replace(ranking(5), method=method, seats=seats, none="1")
+        (found,) = definitions(paper_with(question), KEY).values()
+        assert found.contest.candidates[-1].none_of_the_above, method

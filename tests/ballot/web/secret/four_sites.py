@@ -53,7 +53,7 @@ class Cluster:
         """What the sites read of the election, if it is not what the log says."""
         self.keys = {name: signer(name).public_key().public_bytes_raw().hex() for name in NAMES}
         """What the sites say, None if one does not answer."""
-        self.levels = dict.fromkeys(NAMES, LEVEL)
+        self.journal_has_all = False
         self.running = {}
         self.openers = {}
         self.tasks = self.asked = self.later_ms = 0
@@ -105,7 +105,7 @@ class Cluster:
     async def ask_site(self, url):
         self.asked += 1
         name = url.removeprefix("https://")[:2]
-        info = SiteInfo(name, level=self.levels[name], public_key=self.keys[name])
+        info = SiteInfo(name, level=LEVEL, public_key=self.keys[name])
         return (0, None) if self.keys[name] is None else (200, info)
 
     async def run_task(self, job, *arguments, kind):
@@ -175,6 +175,9 @@ class Reader:
 
     def nearest(self, record):
         return [node for node in record.members if node.startswith(self.community)]
+
+    async def is_in_journal(self, known):
+        return self._cluster.journal_has_all
 
     async def project(self, known, name, *, only_own):
         value = msgspec.to_builtins(self._cluster.vote.state.opening)

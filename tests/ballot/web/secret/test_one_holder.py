@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from ballot.election.messages import KeyMade, OpenElection, SkipCommunity, ValidateElection
 from ballot.election.opening import ABSENT_MS, keys_of, notes, waits_for_key
 from ballot.election.rules import ballots_counted
 from ballot.installation import COMMUNITIES, Installation
+from ballot.office.clock import DAY_MS
 from ballot.report.opening_status import KEY_IS_LOST, opening_status
 from ballot.web.secret.key_file import keys_file
+from ballot.web.secret.locks import unlocked
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import NAMES, Vote, audit, holders, secret_definition
 from tests.ballot.web.secret.four_sites import FIVE, cluster
+from tests.ballot.web.secret.one_server import OneServer, files_with
 
 __all__ = ["cluster"]
 
@@ -110,3 +114,75 @@ def test_a_key_that_the_log_names_is_never_made_again(server):
     keys_file(server.folder, "MI").unlink()
     server.run(names=OWN)
     assert (server.vote.state.opening.outer.confirmed, server.kept("MI")) == (b"", None)
+
+
+# ------------------------------------------------------------ with an officer and a state folder
+
+
+@pytest.fixture
+def files(server, tmp_path):
+    """Gives the server an officer, and a place for working keys."""
+    made = OneServer(tmp_path)
+    server.folder, server.installation = made.folder, made.installation
+    made.appoint("Ann", "ann")
+    return made
+
+
+def test_the_lock_is_saved_before_the_log_names_the_key(server, files):
+    server.fault = "killed before"
+    server.run(lambda: bool(server.sent), OWN)
+    assert unlocked(*files.locks(KEY).values(), KEY, "ann") == files.working_key(KEY)
+
+
+def test_a_locked_key_takes_ballots_and_the_count_waits_for_an_officer(server, files):
+    vote = open_voting(server)
+    files.lose_state_folder()
+    keys_file(server.folder, "MI").unlink()  # no backup has it
+    assert refusal(server) == ""
+    events = len(vote.close().log)
+    server.run(names=OWN)
+    assert len(vote.log) == events
+    files.visit("ann")
+    server.installation = replace(files.installation, alone=False)  # it has grown meanwhile
+    server.names = NAMES
+    server.run(lambda: vote.state.status == "closed", OWN)
+    assert ballots_counted(vote.state) == {ranked("b a"): 5}
+
+
+def test_a_backup_from_between_the_messages_about_the_key_is_enough(server, files):
+    server.fault = "killed after"  # so each look sends one message
+    server.run(lambda: bool(server.vote.state.opening.outer.public), OWN)
+    files.lose_state_folder()
+    server.run(names=OWN)
+    assert (server.vote.state.opening.outer.confirmed, files.working_key(KEY)) == (b"", None)
+    files.visit("ann")
+    vote = open_voting(server).close()
+    server.run(lambda: vote.state.status == "closed", OWN)
+    assert ballots_counted(audit(KEY, vote.log)) == {ranked("b a"): 5}
+
+
+@pytest.mark.parametrize("end", ["final", "90 days"])
+def test_the_working_key_goes_once_the_journal_has_the_list_and_the_locks_later(server, files, end):
+    vote = open_voting(server).close()
+    server.run(lambda: vote.state.status == "closed", OWN)
+    server.run(names=OWN)
+    key, (lock,) = files.working_key(KEY), files.locks(KEY).values()
+    assert key
+    server.journal_has_all = True
+    server.run(names=OWN)
+    assert files.visit("ann") == []  # also if the site has not read the vote yet
+    assert not files_with(key, files.key_dir) and files.locks(KEY)
+    if end == "final":
+        vote.officer(ValidateElection)
+    else:
+        server.stats, server.later_ms = {"closed_at": 1}, 91 * DAY_MS
+    server.run(lambda: not files.keys.elections(), OWN)
+    assert not files_with(lock, files.folder)
+
+
+def test_a_lock_helps_if_a_recovery_undoes_the_opening_all_the_same(server, files):
+    vote = open_voting(server).close()
+    files.keys.delete_working_key(KEY)
+    server.run(names=OWN)
+    assert files.visit("ann") == [KEY]
+    server.run(lambda: vote.state.status == "closed", OWN)

@@ -7,7 +7,6 @@ import asyncio
 import msgspec
 import pytest
 
-from ballot.cluster.versions import LEVEL
 from ballot.election.codes import code_hash
 from ballot.election.messages import (
     AskForKey,
@@ -137,21 +136,12 @@ def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("before", "at_the_close", "names_ballots"),
-    [(LEVEL, None, True), (6, None, False), (6, 6, False), (6, LEVEL, True)],
-)
-def test_reports_name_their_ballots_unless_a_site_may_be_older(
-    cluster, before, at_the_close, names_ballots
-):
-    """`None`: the site does not answer. An older one would refuse such a report for good."""
-    cluster.levels["NY"] = before
+def test_a_report_names_its_ballots_even_if_a_site_is_silent(cluster):
     hold(cluster)
-    cluster.levels["NY"] = at_the_close
-    cluster.keys["NY"] = at_the_close and cluster.keys["NY"]
+    cluster.keys["NY"] = None
     reports = cluster.vote.state.opening.outer.reports
     cluster.run(lambda: "CA" in reports, ["CA"])
-    assert bool(reports["CA"].ballots) == names_ballots
+    assert reports["CA"].ballots
 
 
 # --- the file ------------------------------------------------------------------------------------

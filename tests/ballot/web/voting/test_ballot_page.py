@@ -37,9 +37,11 @@ from ballot.web.base.forms import Form
 from ballot.web.base.guard import BODY_BYTES_MAX
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import fields
+from ballot.web.voting.ballot_states import STATES
 from otp.replication.messages import Record
 from tests.ballot.samples import definition
 from tests.support.browser import DESKTOP, PHONE, check_page, expect
+from tests.system.visitors.tabs import skip_pause
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route
@@ -107,7 +109,9 @@ def test_members_vote_on_the_questions_that_are_open(status: Status) -> None:
     """One question may close before another, or be void."""
     writers = Writers("open", status)
     assert texts.IS_THIS_IT in asyncio.run(vote(writers, FORM).answer("check")).content
-    assert STAGES["open"].missing in asyncio.run(vote(writers, FORM).answer("status")).content
+    assert (
+        STATES["no ballot"].while_open in asyncio.run(vote(writers, FORM).answer("status")).content
+    )
     page = asyncio.run(vote(writers, FORM).answer("cast")).content
     assert writers.cast == [KEYS[0]]
     assert f">{KEYS[0]}</strong> {texts.IN_THE_BOX}" in page
@@ -121,7 +125,8 @@ def test_members_vote_on_the_questions_that_are_open(status: Status) -> None:
 def test_a_void_first_question_does_not_hide_the_ballot_of_the_second() -> None:
     writers = Writers("voided", "closed")
     writers.cast.append(KEYS[1])
-    assert STAGES["counted"].present in asyncio.run(vote(writers, FORM).answer("status")).content
+    page = asyncio.run(vote(writers, {"code": [CODE]}).answer("status")).content
+    assert STATES["counts"].after_close in page
 
 
 def test_the_page_names_the_least_secret_of_its_questions() -> None:
@@ -157,11 +162,14 @@ def test_who_has_chosen_a_candidate_that_withdraws_looks_again(
     assert 'data-key="1.c"' not in page and "Ada" in page
     writers.silent = True  # then the page asks once more, with the same ballot
     again = asyncio.run(site.answer("cast")).content
-    assert texts.NOT_SURE in again and '<span lang="" dir="auto" translate="no">c</span>' in again
+    assert (
+        STATES["unknown"].heading in again
+        and '<span lang="" dir="auto" translate="no">c</span>' in again
+    )
     writers.silent = False  # a ballot from before that is in the box, and a new one is refused
     assert f">{texts.IN_THE_BOX}</h1>" in asyncio.run(site.answer("cast")).content
     writers.refusal = Refused("unknown_candidate", "a candidate has withdrawn")
-    assert f">{KEYS[0]}</strong> {texts.WITHDRAWN}" in asyncio.run(site.answer("cast")).content
+    assert texts.WITHDRAWN in asyncio.run(site.answer("cast")).content
 
 
 def test_a_refusal_is_shown_if_the_writer_is_lost_right_after_it() -> None:
@@ -236,6 +244,13 @@ class Answers:
         route.fulfill(body=page.content, content_type="text/html")
 
 
+def cast(page: Page) -> None:
+    button = page.get_by_text(texts.CAST)
+    expect(button).to_be_visible()
+    skip_pause(page)
+    button.click()
+
+
 @pytest.fixture
 def site(browser: Browser) -> Iterator[tuple[Page, Answers]]:
     page, answers = browser.new_page(), Answers()
@@ -256,12 +271,12 @@ def test_the_next_link_in_the_same_tab_votes_with_its_own_code(
     page.add_init_script(script)
     page.goto(f"{ADDRESS}#{CODE}")
     page.click(f"text={texts.CHECK}")
-    page.click(f"text={texts.CAST}")
+    cast(page)
     page.wait_for_selector(IN_BOX)
     answers.codes.clear()
     page.goto(f"{ADDRESS}#{OTHER_CODE}")
     page.click(f"text={texts.CHECK}")
-    page.click(f"text={texts.CAST}")
+    cast(page)
     page.wait_for_selector(IN_BOX)
     assert set(answers.codes) == {OTHER_CODE}
 
@@ -274,15 +289,12 @@ def test_the_link_to_the_content_keeps_the_step(site: tuple[Page, Answers]) -> N
     page.wait_for_selector(IS_THIS_IT)
     page.focus(".skip")
     page.keyboard.press("Enter")
-    page.wait_for_function("location.hash === '#main'")
-    page.click(f"text={texts.CAST}")
+    expect(page.locator("main")).to_be_focused()
+    cast(page)
     page.wait_for_selector(IN_BOX)
     assert set(answers.codes) == {CODE}
     page.go_back()
-    page.go_back()
-    page.wait_for_selector(f"text={texts.CHANGE}")
-    page.go_back()
-    page.wait_for_selector(f"text={STAGES['open'].present}")
+    page.wait_for_selector(f"text={STATES['counts'].while_open}")
 
 
 @pytest.mark.long
@@ -294,7 +306,7 @@ def test_an_answer_that_is_no_page_of_the_site_keeps_the_ballot(site: tuple[Page
     page.wait_for_selector(IS_THIS_IT)
     answers.broken = 429, "Too many requests"
     with page.expect_response(ADDRESS):
-        page.click(f"text={texts.CAST}")
+        cast(page)
     answers.broken = None
     page.wait_for_selector(IN_BOX)
     assert answers.writers.cast == [*KEYS]
@@ -310,14 +322,14 @@ def test_the_first_failure_is_explained_while_the_page_keeps_trying(
     page.wait_for_selector(IS_THIS_IT)
     page.evaluate("() => { window.setTimeout = action => { window.retry = action } }")
     answers.broken = 503, "No node"
-    page.click(f"text={texts.CAST}")
+    cast(page)
     page.wait_for_function("'retry' in window")
-    assert page.locator(".away").is_visible()
+    expect(page.get_by_role("alert")).to_have_text(STATES["unknown"].while_open)
     answers.broken = None
     page.evaluate("retry()")
     page.wait_for_selector(IN_BOX)
     page.go_back()
-    expect(page.get_by_text(texts.CHANGE)).to_be_visible()
+    expect(page.get_by_text(texts.CHECK)).to_be_visible()
     assert not page.locator(".away").is_visible()
 
 
@@ -329,7 +341,7 @@ def test_a_ballot_without_confirmation_offers_the_other_sites() -> None:
     asked = BallotPage(PAPER.key, [*map(known, KEYS)], client, form)  # type: ignore[arg-type]
     assert '<section class="away" hidden' in asked.choose().content
     page = asyncio.run(asked.answer("cast")).content
-    assert texts.NOT_SURE in page and '<section class="away" tabindex' in page
+    assert STATES["unknown"].heading in page and '<section class="away" tabindex' in page
 
 
 @pytest.mark.long
@@ -381,7 +393,7 @@ def test_members_vote_whatever_their_browser_lacks(site: tuple[Page, Answers], s
         page.fill("#code", CODE)
     page.check("input[name=q1][value=yes]")
     page.click(f"text={texts.CHECK}")
-    page.click(f"text={texts.CAST}")
+    cast(page)
     page.wait_for_selector(IN_BOX)
     assert set(answers.writers.cast) == {*KEYS}  # a repetition has the same ids
     assert set(answers.codes) == {CODE}
@@ -403,7 +415,7 @@ def test_a_page_that_a_phone_loads_again_keeps_ranks_and_order(site: tuple[Page,
     page.wait_for_selector(f"text={texts.CHECK}")
     assert page.locator(".ranked .rows").all_inner_texts() == ballot
     page.goto(f"{ADDRESS}?#{OTHER_CODE}")  # the next member in the same tab
-    page.wait_for_selector(f"text={STAGES['open'].missing}")
+    page.wait_for_selector(f"text={STATES['no ballot'].while_open}")
     assert not page.locator(".ranked-row").count()
 
 
@@ -460,15 +472,11 @@ def test_the_back_button_does_not_offer_a_ballot_that_was_cast(site: tuple[Page,
     page.goto(f"{ADDRESS}#{CODE}")
     page.check("input[name=q1][value=yes]")
     page.click(f"text={texts.CHECK}")
-    page.click(f"text={texts.CAST}")
+    cast(page)
     page.wait_for_selector(f"text={texts.IN_THE_BOX_MORE}")
     page.go_back()
-    page.wait_for_selector(f"{IN_BOX} >> visible=true")
-    assert page.get_by_text(texts.CHANGE, exact=True).is_visible()
+    page.wait_for_selector(f"text={STATES['counts'].while_open}")
     assert not page.get_by_text(texts.CAST).count()
-    assert not page.locator(".chosen, input[value=yes]").count()
-    page.go_back()
-    page.wait_for_selector(f"text={STAGES['open'].present}")
     assert not page.locator("input:checked").count()
 
 
@@ -477,7 +485,7 @@ def test_the_writer_knows_first_that_voting_has_closed(site: tuple[Page, Answers
     page, answers = site
     answers.writers.statuses = dict.fromkeys(KEYS, "closed")
     page.goto(f"{ADDRESS}#{CODE}")
-    page.wait_for_selector(f"text={STAGES['counted'].missing}")
+    page.wait_for_selector(f"text={STATES['no ballot'].after_close}")
     assert not page.locator(".question").count()
 
 
@@ -514,7 +522,7 @@ def test_signs_around_the_code_of_a_link_do_no_harm(site: tuple[Page, Answers], 
     page, answers = site
     with page.expect_response(lambda answer: answer.request.method == "POST"):
         page.goto(f"{ADDRESS}#{end}")
-    page.wait_for_selector(f"text={STAGES['open'].missing}")
+    page.wait_for_selector(f"text={STATES['no ballot'].while_open}")
     assert not page.is_visible("#code")
     assert {code.upper() for code in answers.codes} == {CODE}
 

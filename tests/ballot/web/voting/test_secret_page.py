@@ -20,6 +20,7 @@ from ballot.requests import VoterStatus
 from ballot.web.secret.key_file import has_all_keys, keys_file, load_key, new_key, public_part
 from ballot.web.voting import voter_texts as texts
 from tests.support.browser import check_page, expect
+from tests.system.visitors.tabs import skip_pause
 
 pytest.importorskip("litestar")
 
@@ -113,6 +114,7 @@ def open_link(page):
 
 
 def press(page, button, text):
+    skip_pause(page)
     page.get_by_role("button", name=button, exact=True).click()
     expect(page.get_by_text(text, exact=True).first).to_be_visible()
 
@@ -179,7 +181,7 @@ def test_a_vote_that_closes_meanwhile_says_so(site):
     rank_two(page)
     answers.status = "opening"
     press(page, texts.CHECK, "You had no ballot in the box when voting closed.")
-    assert page.get_by_role("button", name=texts.WAS_IT_THERE).is_visible()
+    assert not page.get_by_role("button").count()
     assert not page.get_by_text(texts.NEEDS).count()
 
 
@@ -251,7 +253,7 @@ def test_only_a_ballot_that_was_never_sent_is_called_not_cast(site):
     open_link(page)
     cast(page)
     page.go_back()
-    expect(page.get_by_role("button", name=texts.CHANGE)).to_be_visible()
+    expect(page.get_by_role("button", name=texts.CHECK)).to_be_visible()
     expect(page.get_by_text(texts.NOT_CAST)).to_be_hidden()
     page.reload()
     press(page, texts.CHECK, texts.NOT_CAST)
@@ -325,10 +327,10 @@ def test_after_casting_neither_the_back_button_nor_the_address_shows_the_choice(
     press(page, texts.CHANGE, texts.CHECK)
     cast(page)
     numbers = numbers_on(page)
-    for button in (texts.CHANGE, texts.CHECK) * 2:
+    for _ in range(3):
         assert not has_choice(page)
         page.go_back()
-        page.get_by_role("button", name=button).wait_for()
+        page.get_by_role("button", name=texts.CHECK).wait_for()
         assert numbers_on(page) == numbers
     assert not has_choice(page)
     page.reload()
@@ -345,10 +347,10 @@ def test_the_back_button_shows_no_number_of_a_replaced_ballot(site):
     cast(page)
     last = numbers_on(page)
     assert last != first
-    for button in (texts.CHANGE, texts.CHECK, texts.VOTE_AGAIN):
+    for _ in range(3):
         page.go_back()
-        page.get_by_role("button", name=button).first.wait_for()
-    assert numbers_on(page) == last
+        page.get_by_role("button", name=texts.CHECK).wait_for()
+        assert numbers_on(page) == last
     assert "&" not in page.locator("a.other").first.get_attribute("href")
 
 

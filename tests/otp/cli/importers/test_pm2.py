@@ -27,7 +27,7 @@ from otp.cli.importers.pm2 import Project, from_pm2, read_json
 from otp.cli.run import AnyVariable
 from otp.spec.loader import loads
 from otp.spec.tree import paths
-from otp.supervisor.strategy import is_stable
+from otp.supervisor.restart_rules import is_stable
 
 CPUS = os.cpu_count() or 1
 needs_node = pytest.mark.skipif(shutil.which("node") is None, reason="needs node")

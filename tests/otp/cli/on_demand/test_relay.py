@@ -22,8 +22,8 @@ import pytest
 
 from otp.alerts.process import check
 from otp.client.control.status import status
-from otp.client.control_connection import ControlConnection
 from otp.client.finding import find_run_dir
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.node_files.run_marker import relay_lock
 from otp.core.requests import NodeInfo, RestartChild, WhyNotReady
 from otp.testing import eventually

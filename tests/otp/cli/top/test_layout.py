@@ -152,7 +152,7 @@ def test_any_keys_at_any_time(happens: list[str | tuple[ProcessInfo, ...]]) -> N
 ROWS = (
     ProcessInfo("local", "node", "running", 10, "", 0, 40.0),
     ProcessInfo("root", "supervisor", "running", 0, "", 0, 40.0),
-    ProcessInfo("root/counter", "worker", "running", 11, "", 2, 95.0, "killed"),
+    ProcessInfo("root/counter", "worker", "running", 11, "", 2, 95.0, "killed", crashes=2),
     ProcessInfo("root/pool", "supervisor", "running", 0, "", 0, 40.0),
     ProcessInfo("root/pool/w1", "program", "undefined", 0, "", 0, 0.0, "crash: exit code 7"),
 )
@@ -183,7 +183,7 @@ def test_the_picture() -> None:
         "       `- w1   failed                                      crash: exit code 7",
         "",
         "",
-        " root/counter: crash loop, 2 restarts (killed); see `otp logs root/counter`",
+        " root/counter: crash loop, 2 crashes in a row (killed); see `otp logs root/coun~",
         "",
         f" {KEYS_LINE}",
     ]

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from typing import Any, cast
 
 import psutil
 import pytest
@@ -12,9 +11,6 @@ import pytest
 from otp.client.control import usage
 from otp.client.control.snapshot import Usage
 from otp.client.control.usage import Sampler
-from otp.client.control_connection import ControlConnection
-from otp.core.errors import Undecodable
-from otp.core.requests import NodeInfo, ProcessInfo
 from otp.testing import eventually
 
 BUSY = "import subprocess, sys; subprocess.run([sys.executable, '-c', 'while 1: 1'])"
@@ -57,14 +53,3 @@ def test_many_are_told_as_resident(monkeypatch: pytest.MonkeyPatch) -> None:
     own = os.getpid()
     found = Sampler().sample([own])[own].memory
     assert found >= psutil.Process(own).memory_info().rss / 2
-
-
-def test_an_older_node_has_no_updates() -> None:
-    class OlderNode:
-        def ask(self, request: Any, timeout: float) -> list[ProcessInfo]:
-            if not isinstance(request, NodeInfo):
-                raise Undecodable(what=type(request).__name__, to="node", problem="unknown tag")
-            return [ProcessInfo("a", "node", "running", os.getpid(), "", 0, 0.0)]
-
-    found = usage.sample(cast(ControlConnection, OlderNode()), Sampler())
-    assert (len(found.rows), found.updates) == (1, ())

@@ -16,7 +16,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import otp
-from otp.client.keys import CountShards, ListKeys
+from otp.client.calls.keys import CountShards, ListKeys
 from otp.copies.store import Store
 from otp.core.protocol.frames import Failure
 from otp.durable.backup import importing

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.client.control_connection import ControlConnection
+from otp.client.nodes.control_connection import ControlConnection
 from otp.core.requests import WhyNotReady
 from otp.telemetry.durable_health import GetHealth
 from otp.testing import eventually

@@ -6,7 +6,6 @@ import pytest
 
 import otp
 from otp.copies.copy_requests import Changes
-from otp.core.errors import Undecodable
 from otp.core.tree import DurableConfig
 from otp.durable import group_keeper
 from otp.durable.group_keeper import CLAIM_SECONDS, GroupKeeper
@@ -21,13 +20,6 @@ def test_a_long_lease_raises_the_longest_wait(otp_start, tmp_path, lease, second
     tree = otp.Supervisor("root", [otp.ChildSpec("wait", LongestWait)])
     node = otp_start(tree, cluster=cluster)
     assert node.call("wait", "seconds") == seconds
-
-
-def test_a_node_that_does_not_know_the_question_counts_as_having_the_default_lease():
-    def call(*_):
-        raise Undecodable(what="call", to="node", problem="invalid request to a node")
-
-    assert GroupKeeper._api_seconds_max(SimpleNamespace(call=call)) == 15
 
 
 @pytest.mark.parametrize(

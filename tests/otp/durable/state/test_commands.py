@@ -15,6 +15,7 @@ from otp.durable.rows import (
     Answer,
     Answered,
     Call,
+    JobRow,
     Later,
     Mark,
     Remembered,
@@ -299,11 +300,15 @@ def test_restarts_at_any_point_of_a_sweep_lose_nothing(steps):
         (Mark(7), [3, 7]),
         (
             Later("k", "i", 1.5, "to", b"b", 60.0, retry=True, turn=2, name="n", error="e"),
-            [4, "k", "i", 1.5, "to", b"b", 60.0, False, True, 2, "n", "e", 0.0],
+            [4, "k", "i", 1.5, "to", b"b", 60.0, False, True, 2, "n", "e", 0.0, 0, 0, ""],
+        ),
+        (
+            JobRow("k", "i", 1.5, "to", b"b", 60.0, failures=1, attempts=3, then="t"),
+            [7, "k", "i", 1.5, "to", b"b", 60.0, False, False, 0, "", "", 0.0, 1, 3, "t"],
         ),
         (
             ShardNotes("f", True, erased=3, discarded=4, version=2),
-            [6, "f", True, 3, 4, False, 0.0, 2, {}],
+            [6, "f", True, 3, 4, False, 0.0, 2, {}, 1],
         ),
         (Answered("k", "i"), [5, "k", "i"]),
     ],

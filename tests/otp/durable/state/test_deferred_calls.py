@@ -8,10 +8,10 @@ import pytest
 import otp
 from otp.core import codec
 from otp.core.protocol.frames import Failure
+from otp.durable.answers import attempt_of
 from otp.durable.requests import ListFailed, SettleFailed
 from otp.durable.rows import Later, State
 from otp.durable.state import commands, failed_calls
-from otp.durable.state.attempt import Attempt
 from otp.testing import DurableKit
 from tests.otp.durable.accounts import NoMoney
 from tests.otp.durable.memory_shard import MemoryShard
@@ -119,8 +119,8 @@ def test_a_named_timer_is_replaced_or_cancelled_together_with_the_state(kit, ann
     assert time.time() > 1e9
 
 
-def test_only_a_timer_can_have_a_name(kit, ann):
-    with pytest.raises(ValueError, match="only a timer can have a `name`"):
+def test_a_call_to_another_key_cannot_have_a_name(kit, ann):
+    with pytest.raises(ValueError, match="cannot have a `name`"):
         ann.send("bob", "text", {"name": "n"})
     kit.advance()
     assert seen(kit, "bob") == []
@@ -187,7 +187,7 @@ def test_failed_timers_count_towards_no_limit_and_free_no_place(kit, ann, monkey
     [("noproc", otp.NoProcess, False), ("refused", otp.OtpError, True)],
 )
 def test_a_call_fails_for_good_only_if_its_receiver_has_run_it(kind, error, is_final):
-    attempt = Attempt.of(Failure(kind, "no"), "mailer")
+    attempt = attempt_of(Failure(kind, "no"), "mailer")
     assert type(attempt.error) is error
     assert attempt.is_final(Later("ann", "id", 0.0, "mailer", b"", 60.0)) == is_final
     missing = str(otp.NoProcess(what="call", to="mailer"))
@@ -195,12 +195,12 @@ def test_a_call_fails_for_good_only_if_its_receiver_has_run_it(kind, error, is_f
 
 
 def test_a_call_that_its_receiver_cannot_decode_has_not_run():
-    assert not Attempt.of(Failure("undecodable", "no such method"), "mailer").has_raised
+    assert not attempt_of(Failure("undecodable", "no such method"), "mailer").has_raised
 
 
 def test_a_timeout_is_no_exception_of_the_receiver():
     timeout = otp.CallTimeout(what="call", to="mailer", seconds=1)
-    assert not Attempt.of(codec.to_failure(timeout), "mailer").has_raised
+    assert not attempt_of(codec.to_failure(timeout), "mailer").has_raised
 
 
 def test_a_repeated_call_defers_its_call_only_once():

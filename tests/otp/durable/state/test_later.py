@@ -229,11 +229,10 @@ def test_actors_pools_and_servers_get_a_call_at_least_once(grow, folder, gate):
         one.arrived()
         node.kill("pool/0" if to == "pool" else to)
         one.arrived(2)
-    with node.expect(otp.ChildExited, "root/accounts/0", timeout=60):  # or it may save an answer
+    with node.expect(otp.ChildExited, "root/accounts/0", timeout=60):
         node.kill("accounts/0")
     for one in gates.values():
         one.open()
-        one.arrived(3)
     wait_for(lambda: node.get_state("accounts/0")["later"] == 0)
 
 

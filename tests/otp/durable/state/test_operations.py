@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 import otp
-from otp.client.keys import KeyPage, ListKeys, ListStates, StatePage
+from otp.client.calls.keys import KeyPage, ListKeys, ListStates, StatePage
 from otp.core.protocol.frames import Failure
 from otp.durable import requests as q
 from otp.durable.fit_record import Baseline, FitRecord

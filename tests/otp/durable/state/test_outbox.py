@@ -6,18 +6,19 @@ import math
 
 import pytest
 
-from otp.durable.rows import Answered, Later
+from otp.durable.rows import LATER_ID, Answered, Later, encode
 from otp.durable.state import outbox
 from tests.otp.durable.memory_shard import MemoryShard
 
 TIMEOUT = 16.0
+FOR_A_KEY = encode({LATER_ID: "id"})
 
 
-def sender(*receivers, at=0.0, **fields):
+def sender(*receivers, at=0.0, body=b"body", **fields):
     """Returns a shard with one committed call to each receiver. The ids count from "00"."""
     shard = MemoryShard()
     for number, to in enumerate(receivers):
-        shard.table.write(Later("ann", f"{number:02}", at, to, b"body", TIMEOUT, **fields))
+        shard.table.write(Later("ann", f"{number:02}", at, to, body, TIMEOUT, **fields))
     shard.step()
     return shard
 
@@ -78,7 +79,7 @@ def test_unanswered_calls_are_limited(monkeypatch, limit, value):
     [(1, True, 4), (1, False, 2), (1.1, True, 2), (4, True, 2), (4.1, True, 1), (4.1, False, 1)],
 )
 def test_quick_answers_widen_the_window_and_slow_attempts_halve_it(seconds, is_answered, window):
-    shard = sender(*["mailer"] * 10)
+    shard = sender(*["via:accounts:bob"] * 10, body=FOR_A_KEY)
     shard.clock = 100.0
     calls = take(shard)
     shard.clock += seconds

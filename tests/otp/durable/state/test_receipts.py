@@ -2,14 +2,13 @@
 
 import io
 import os
-import random
 from collections import Counter
 
 import pytest
 from msgspec.structs import replace
 
 import otp
-from otp.client.keys import CountShards
+from otp.client.calls.keys import CountShards
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import lines_of, rows_in
 from otp.durable.missing.messages import AcceptData, DataStatus, GetDataStatus
@@ -183,22 +182,6 @@ def test_ids_of_earlier_versions_still_expire():
     assert not any(isinstance(row, Remembered) for row in receiver.rows())
 
 
-def test_the_backlog_of_an_upgrade_is_merged_afterwards(monkeypatch):
-    monkeypatch.setattr(receipts, "UNMERGED_MAX", 2)
-    calls, receiver = new_calls(KEYS * 3), Receiver()
-    (shard,) = receiver.shards
-    random.Random(1).shuffle(calls)
-    receiver.take(calls[:2])
-    shard.commands.may_merge_early = lambda: False
-    receiver.take(calls[2:30])
-    assert sum(bool(receipts.call_of(row)) for row in receiver.rows()) == 28
-    shard.restart(Till)
-    shard.step()
-    assert not any(map(receipts.call_of, receiver.rows()))
-    receiver.take(calls)
-    assert receiver.total() == len(calls)
-
-
 def test_a_damaged_receipt_is_not_imported():
     receipt = replace(receipts.new_receipt("#" + "0" * 19 + "1"), answer=Answer(b"\0\0\1junk"))
     with pytest.raises(ValueError, match=r"line 2: .* is damaged"):
@@ -265,16 +248,6 @@ def test_a_full_stream_is_followed_by_a_new_one(monkeypatch):
 def test_a_receipt_with_another_name_is_damaged(edit):
     with pytest.raises(ValueError, match="damaged"):
         receipts.check_receipt(replace(receipts.new_receipt(STREAM), **edit))
-
-
-@pytest.mark.parametrize("may_merge", [False, True])
-def test_calls_are_merged_early_only_if_all_copies_read_receipts(monkeypatch, may_merge):
-    monkeypatch.setattr(receipts, "UNMERGED_MAX", 1)
-    shard = MemoryShard(Till)
-    shard.commands.may_merge_early = lambda: may_merge
-    shard.table.write(replace(numbered(0), at=shard.now))
-    shard.step()
-    assert (shard.table.receipt(STREAM) is not None) == may_merge
 
 
 def test_a_call_that_has_raised_does_not_count_as_returned_for_its_retry():

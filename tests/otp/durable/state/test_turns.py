@@ -74,12 +74,6 @@ def test_a_writer_has_work_until_its_log_is_trimmed(shard, monkeypatch):
     assert not shard.commands.has_work
 
 
-def test_a_turn_with_nothing_to_merge_does_not_ask_whether_it_may(shard):
-    shard.commands.may_merge_early = Mock()
-    shard.call("ann", "deposit", 1)
-    shard.commands.may_merge_early.assert_not_called()
-
-
 def test_an_empty_batch_is_answered_and_need_not_be_repeated(shard):
     shard.commands.handle(Calls("front", 0, []), shard)
     shard.step()

@@ -1,9 +1,0 @@
-"""A running process of 0.8.0 or earlier may still import this former name. Delete in 0.12.0."""
-
-import sys
-
-del sys.modules[__name__]  # or `former_names` would take this file for the old module
-
-from otp.client.starting import report_logging  # noqa: E402
-
-sys.modules[__name__] = report_logging
