@@ -64,7 +64,7 @@ unexport PYTHONDONTWRITEBYTECODE
 	test-compat test-kubernetes test-changed release-check record-release mutants \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references screens texts bench simulate chaos clean
 
-# At most 15 targets, so that a newcomer finds the right one. docs/running-tests.md lists the others.
+# At most 15 targets, so that a newcomer finds the right one. docs/contributing/running-tests.md lists the others.
 help:
 	@echo 'Try it'
 	@echo '  make demo           hold an election while some of its processes are killed'
@@ -85,7 +85,7 @@ help:
 	@echo '  make release-check  run all checks of a release, or continue them (takes hours, needs root)'
 	@echo '  make clean          remove .venv, build output, caches and the results of release-check'
 	@echo
-	@echo 'docs/running-tests.md lists the other targets.'
+	@echo 'docs/contributing/running-tests.md lists the other targets.'
 	@echo
 	@echo 'Options, as in: make test JOBS=8'
 	@echo '  JOBS=8              how many tests run at a time'

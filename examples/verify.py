@@ -5,7 +5,7 @@
 Exit status: 0 verified, 1 a check failed, 2 unreadable, 3 something could not be checked.
 
 Needs Python 3.15 and `cryptography`. Its checks of one export and its counts were written from
-export-format.md and counting-methods.md in docs/elections alone. Its report and its check of a
+docs/spec and docs/elections/counting-methods.md alone. Its report and its check of a
 whole vote were added with knowledge of Ballot's code. Change it only from those pages: code copied
 from Ballot would share Ballot's mistakes.
 """

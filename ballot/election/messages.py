@@ -373,7 +373,7 @@ class Totals(msgspec.Struct, frozen=True):
 
 # --- answers -----------------------------------------------------------------------------------
 
-# The comments are published in docs/elections/client-api.md.
+# The comments are published in docs/api/ballot-client.md.
 RefusalReason = Literal[
     "bad_command",  # a field of the command is malformed
     "no_such_election",  # there is no election with this key

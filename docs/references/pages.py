@@ -22,7 +22,7 @@ def generate() -> dict[str, str]:
         "elections/election-file.md": yaml_files.election_regions(),
         "elections/node-yaml.md": yaml_files.node_regions(),
         "elections/environment.md": environment.regions(environment.BALLOT),
-        "elections/client-api.md": client_api.regions(),
+        "api/ballot-client.md": client_api.regions(),
         "elections/limits.md": limits.regions(limits.BALLOT),
         "otp/commands.md": commands.otp_regions(),
         "otp/environment.md": environment.regions(environment.OTP),

@@ -1,4 +1,4 @@
-# Type `otp run` in this folder, and open http://127.0.0.1:8000. The guide is docs/otp/shop.md.
+# Type `otp run` in this folder, and open http://127.0.0.1:8000. The guide is examples/shop/README.md.
 id: shop
 node: {name: shop, release: .}
 production: true

@@ -12,5 +12,5 @@ restarts. `releases/` gives each process the right version of the code.
 `running` owns the state of each child. Other packages, such as `otp.updates` with its deploys, ask
 a `Child` there or a function of `states`, and send requests to the supervisors.
 
-`docs/tour.md` follows a restart through this package, function by function.
+`docs/contributing/tour.md` follows a restart through this package, function by function.
 """

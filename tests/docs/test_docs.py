@@ -251,7 +251,8 @@ def test_the_reference_has_every_public_name() -> None:
 def test_files_that_are_named_exist(page: str) -> None:
     named = re.findall(r"`((?:otp|ballot|tests|examples|benchmarks|docs)/[\w./]*)`", TEXTS[page])
     if not page.startswith("docs/"):
-        named += re.findall(r"\]\((?!\w+:)([^)#]+)", TEXTS[page])
+        links = re.findall(r"\]\((?!\w+:)([^)#]+)", TEXTS[page])
+        named += [str(Path(page).parent / link) for link in links]
     assert [name for name in named if not (ROOT / name).exists()] == []
 
 

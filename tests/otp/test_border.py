@@ -69,7 +69,7 @@ def features_among(modules: set[str]) -> set[str]:
 
 
 def features_on_map(loaded_by: str) -> set[str]:
-    page = (ROOT / "docs/map.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/contributing/map.md").read_text(encoding="utf-8")
     (cell,) = re.findall(rf"^\| features \|(.*?)\| {loaded_by} \|$", page, re.MULTILINE)
     return set(re.findall(r"`(\w+)`", cell))
 
@@ -80,7 +80,7 @@ def test_a_tree_of_one_actor_loads_few_modules_and_only_the_features_of_every_no
     imported = modules_loaded_by(tmp_path, "-c", ONE_ACTOR)
 
     assert {"otp.node.wiring", "otp.mailroom.router", "otp.actor.blocking_loop"} <= imported
-    assert len(imported) <= MODULES_MAX, 'see "Kernel, features and tools" in docs/map.md'
+    assert len(imported) <= MODULES_MAX, 'see "Kernel, features and tools" in docs/contributing/map.md'
     assert features_among(imported) == features_on_map("every node, in part")
 
 
@@ -103,7 +103,7 @@ def test_otp_run_adds_only_the_features_that_the_map_names(tmp_path):
 
 
 def test_the_map_has_each_package_inside_client_and_core():
-    page = (ROOT / "docs/map.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/contributing/map.md").read_text(encoding="utf-8")
     files = [*ROOT.glob("otp/client/*/__init__.py"), *ROOT.glob("otp/core/*/__init__.py")]
 
     on_page = set(re.findall(r"^\| `((?:client|core)/\w+)/` \|", page, re.MULTILINE))
@@ -112,7 +112,7 @@ def test_the_map_has_each_package_inside_client_and_core():
 
 
 def test_the_map_has_the_bands_of_the_import_contract():
-    page = (ROOT / "docs/map.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/contributing/map.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (kernel|features|tools) \|(.*?)\|", page, re.MULTILINE)
 
     on_page = {name: band for band, cell in rows for name in re.findall(r"`(\w+)`", cell)}

@@ -1,4 +1,4 @@
-"""Names that other versions know: see "Move or rename code" in docs/changing-code.md."""
+"""Names that other versions know: see "Move or rename code" in docs/contributing/changing-code.md."""
 
 import dataclasses
 import importlib

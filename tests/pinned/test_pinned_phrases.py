@@ -1,4 +1,4 @@
-"""Texts that other versions take apart: see "Move or rename code" in docs/changing-code.md."""
+"""Texts that other versions take apart: see "Move or rename code" in docs/contributing/changing-code.md."""
 
 import json
 import pkgutil

@@ -195,6 +195,6 @@ def test_skipped_tests_are_counted():
 
 @pytest.mark.parametrize("step", STEPS, ids=lambda step: step.name)
 def test_each_step_is_in_the_manual_and_its_target_exists(step: Step):
-    assert f"| `{step.name}` |" in (ROOT / "docs/releasing.md").read_text("utf-8")
+    assert f"| `{step.name}` |" in (ROOT / "docs/contributing/releasing.md").read_text("utf-8")
     for target in re.findall(r"\bmake (\S+)", step.command):
         assert f"\n{target}:" in (ROOT / "Makefile").read_text("utf-8")

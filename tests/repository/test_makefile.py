@@ -18,6 +18,6 @@ def test_the_help_shows_targets_that_exist() -> None:
 
 
 def test_the_manual_has_all_other_targets() -> None:
-    page = (ROOT / "docs/running-tests.md").read_text("utf-8")
+    page = (ROOT / "docs/contributing/running-tests.md").read_text("utf-8")
     in_manual = set(re.findall(r"\bmake ([a-z-]+)", page))
     assert TARGETS - set(IN_HELP) - in_manual == INTERNAL

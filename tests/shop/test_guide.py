@@ -1,4 +1,4 @@
-"""Types the commands of docs/otp/shop.md for one node into a copy of the shop."""
+"""Types the commands of examples/shop/README.md for one node into a copy of the shop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.shop.editions import EXAMPLE, FILES, replaced
 from tests.shop.year import pause, wait_for
 from tests.support.ports import free_ports
 
-GUIDE = EXAMPLE.parents[1] / "docs" / "otp" / "shop.md"
+GUIDE = EXAMPLE / "README.md"
 BLOCK = re.compile(r"^```(sh|console|python)\n(.*?)^```$", re.M | re.S)
 
 

@@ -45,7 +45,7 @@ def faults(content, code, wanted):
 @pytest.mark.parametrize("file", FILES, ids=lambda each: each.stem)
 def test_each_language_has_all_messages(file):
     if found := faults(file.read_bytes(), file.stem, marked()):
-        heading = f"{file.name}: {len(found)} faults; see docs/translate.md"
+        heading = f"{file.name}: {len(found)} faults; see docs/contributing/translate.md"
         pytest.fail("\n".join([heading, *found]), pytrace=False)
 
 

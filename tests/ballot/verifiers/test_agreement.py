@@ -1,7 +1,7 @@
 """`ballot verify` and examples/verify.py, which was written from the docs, give the same verdict.
 
-A difference is a fault in one of them, or in docs/elections/export-format.md or
-counting-methods.md. Correct the page first, and then change the example from the page.
+A difference is a fault in one of them, or in docs/spec/export-format.md or
+counting-rules.md. Correct the page first, and then change the example from the page.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ BALLOT_MODULES = (
     "ballot.election.projections",
     "ballot.testing",
 )
-REFERENCE = ROOT / "docs/elections/client-api.md"
+REFERENCE = ROOT / "docs/api/ballot-client.md"
 MODULE_PREFIX = re.compile(r"\b(?:otp|ballot)(?:\.\w+)+\.(?=[A-Za-z_])")
 
 

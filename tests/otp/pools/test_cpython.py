@@ -48,7 +48,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(
         not (find_spec("test") and find_spec("test.test_concurrent_futures")),
-        reason="this Python was installed without its tests: see docs/running-tests.md",
+        reason="this Python was installed without its tests: see docs/contributing/running-tests.md",
     ),
 ]
 

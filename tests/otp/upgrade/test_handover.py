@@ -8,7 +8,7 @@ from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.upgrade.handover import FORMAT, Handover
 
-ADVICE = 'see "a record about a program" in docs/changing-code.md'
+ADVICE = 'see "a record about a program" in docs/contributing/changing-code.md'
 OF_A_PROCESS = {
     "carried over": "address os_pid path started_at wait_status kill_reason exit_order",
     "made again from the tree": """
