@@ -511,11 +511,23 @@ class Manager(otp.GenServer):
         # A copy notices by itself that another writer exists, but not that a person chose one.
         recovered = {key for key in own if self.directory.records[key].recovered}
         for key in self.monitors.keys() - (own - recovered) - self.dormant_copies.readers.keys():
-            self.send(copy_address(key, self.node), CheckRecord())
+            if key in own or not self._is_stranded(key):
+                self.send(copy_address(key, self.node), CheckRecord())
+            elif key not in self.starting:
+                self._terminate(key)
 
         self._move_elections()
         self._maintain_dormant()
         self._publish_metrics()
+
+    def _is_stranded(self, key: str) -> bool:
+        """Returns whether a copy has no log, on a node that was removed from the cluster.
+
+        Only a writer can dismiss an empty copy, and no writer is connected to such a node.
+        """
+        members = self.directory.members.nodes  # none until they have been read
+        is_removed = bool(members) and self.node not in members
+        return is_removed and not self.dormant_copies.has_copy(key)
 
     def _publish_metrics(self) -> None:
         metrics = [
@@ -705,7 +717,8 @@ class Manager(otp.GenServer):
         self.inodes.pop(key, None)
 
         # A copy that deletes itself may end before it is monitored.
-        if reason.kind != "normal" and not self.dormant_copies.is_deleted(key):
+        is_deleted = reason.kind == "noproc" and not os.path.isdir(self._folder(key))
+        if reason.kind != "normal" and not is_deleted:
             if key in self.dormant.records:
                 self.dormant.doubt(key)
             return

@@ -7,6 +7,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+import otp
 from ballot.cluster.manager import Manager
 from ballot.cluster.topology import COPIES, embedded_members
 from ballot.requests import copy_address
@@ -70,3 +71,16 @@ def test_every_copy_on_a_disk_may_be_silent_for_30_seconds(alone, on_disk, secon
 
     (copy,) = start_child.call_args.args[0].children
     assert copy.heartbeat == seconds
+
+
+@pytest.mark.parametrize("has_files", [True, False])
+def test_a_copy_that_deleted_itself_before_it_was_monitored_leaves_no_supervisor(
+    tmp_path, has_files
+):
+    manager = Mock(monitors={"a": 7}, dormant=Mock(records={}), _folder=tmp_path.joinpath)
+    if has_files:
+        (tmp_path / "a").mkdir()
+
+    Manager._copy_exited(manager, 7, otp.Reason("noproc"))
+
+    assert manager._terminate.called != has_files

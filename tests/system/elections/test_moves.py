@@ -13,8 +13,8 @@ import otp
 from ballot.client import RETRYABLE, Elections
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.topology import MemberList, place
-from ballot.requests import slug
-from otp.copies.copy_requests import ChangeNodes, ClusterNodes, CopyStatus, GetChanges
+from ballot.requests import MANAGER, slug
+from otp.copies.copy_requests import ChangeNodes, ClusterNodes, CopyStatus, GetChanges, StartCopy
 from tests.support.ports import ports_in_a_row
 from tests.system.elections.clusters import NODES_AND_HOST
 from tests.system.elections.polls import Poll, until
@@ -90,8 +90,23 @@ def test_an_election_moves_when_a_node_leaves_the_ring(cluster: Cluster) -> None
             async def old_copy_deleted() -> bool:
                 return not any(path.endswith(slug(poll.key)) for path in paths(poll, leaving))
 
+            async def is_disconnected() -> bool:
+                with cluster.node(members[0]) as writer:
+                    return leaving not in writer.nodes()
+
+            async def started_again() -> bool:
+                with cluster.node(leaving) as node:
+                    node.cast(MANAGER, StartCopy(poll.key))
+                return not await old_copy_deleted()
+
             await until(moved)
             await until(old_copy_deleted)
+
+            # A manager whose record is late starts the copy again. The writer cannot dismiss it.
+            await until(is_disconnected)
+            await until(started_again)
+            await until(old_copy_deleted)
+
             assert managers(poll) == before, "a manager has crashed"
             poll.members = members
             await poll.check()
