@@ -16,7 +16,9 @@ from benchmarks.peers import comparison
 ROOT: Final = Path(__file__).resolve().parents[2]
 PAGES: Final = (
     ROOT / "docs/benchmarks.md",
+    ROOT / "docs/benchmarks/otp.md",
     ROOT / "docs/elections/benchmarks.md",
+    ROOT / "docs/benchmarks/elections.md",
     ROOT / "benchmarks/README.md",
 )
 PICTURE: Final = ROOT / "docs/pictures/recovery.svg"

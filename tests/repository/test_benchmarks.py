@@ -176,7 +176,7 @@ def pool_costs(times):
 @pytest.fixture
 def saved_run(tmp_path, monkeypatch) -> Path:
     """A run in which everything took 1.5 s. `manual.main` writes it to copies of the pages."""
-    copies = [shutil.copy(page, tmp_path / page.parent.name) for page in pages.PAGES]
+    copies = [shutil.copy(page, tmp_path / f"{n}.md") for n, page in enumerate(pages.PAGES)]
     monkeypatch.setattr(pages, "PAGES", copies)
     monkeypatch.setattr(pages, "PICTURE", tmp_path / "recovery.svg")
     monkeypatch.setattr(pages, "SIZES_PICTURE", tmp_path / "sizes.svg")
@@ -251,8 +251,13 @@ def test_a_failed_step_does_not_fall_back_on_its_earlier_result(saved_run, monke
 
 
 def test_the_manual_has_no_table_of_benchmarks_that_is_written_by_hand() -> None:
-    for page in pages.PAGES[:2]:
+    for page in (page for page in pages.PAGES if page.is_relative_to(ROOT / "docs")):
         assert "\n|" not in pages.BLOCK.sub("", page.read_text(encoding="utf-8"))
+
+
+def test_each_table_is_on_one_page() -> None:
+    text = "".join(page.read_text(encoding="utf-8") for page in pages.PAGES)
+    assert [name for name, _ in pages.BLOCK.findall(text)] == [*pages.read()]
 
 
 def test_the_picture_shows_the_times_of_the_pages() -> None:
