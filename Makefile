@@ -61,7 +61,7 @@ MODULE :=
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint format \
-	test-compat test-kubernetes test-changed release-check record-release mutants \
+	test-compat test-kubernetes test-changed pre-release-check release-check record-release mutants \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references screens texts bench simulate chaos clean
 
 # At most 15 targets, so that a newcomer finds the right one. docs/contributing/running-tests.md lists the others.
@@ -82,8 +82,8 @@ help:
 	@echo 'Maintain the repository'
 	@echo '  make references     regenerate the reference pages from the code'
 	@echo '  make texts          update the translation files from the code'
-	@echo '  make release-check  run all checks of a release, or continue them (takes hours, needs root)'
-	@echo '  make clean          remove .venv, build output, caches and the results of release-check'
+	@echo '  make release-check  check the commit that you will tag (needs root and the result of CI)'
+	@echo '  make clean          remove .venv, build output, caches and the results of the release checks'
 	@echo
 	@echo 'docs/contributing/running-tests.md lists the other targets.'
 	@echo
@@ -178,9 +178,14 @@ test-compat: $(READY)
 mutants: .venv/.installed-mutmut
 	@PYTHONPATH="$(CURDIR)/.venv/mutmut" exec $(BIN)/python -m tests.mutants $(MODULE) $(ARGS)
 
-# With `setpriv`, the check also stops if only make is killed.
+# With `setpriv`, a check also stops if only make is killed.
+CHECK = exec setpriv --pdeathsig TERM $(BIN)/python -m tests.release_check $@ $(ARGS)
+
+pre-release-check: $(READY)
+	@$(CHECK)
+
 release-check: $(READY)
-	@exec setpriv --pdeathsig TERM $(BIN)/python -m tests.release_check $(ARGS)
+	@$(CHECK)
 
 record-release: $(READY)
 	$(BIN)/python -m tests.compat.record

@@ -1,4 +1,5 @@
 # The README's two commands, and what works outside Linux. `.ci/run` has the long checks.
+# `make release-check` reads only the result of `.ci/run`, so look at these jobs before you tag a release.
 name: Test
 
 on:

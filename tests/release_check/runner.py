@@ -1,4 +1,4 @@
-"""Runs the checks of a release that the current commit has not passed yet."""
+"""Runs the steps of a check that have not passed yet, or those that you name."""
 
 from __future__ import annotations
 
@@ -15,17 +15,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from tests.release_check.steps import Step
+from tests.release_check.steps import Check, Step
 
-RESULTS = Path("build/release-check")
+RESULTS = Path("build/checks")
 KEEPER = Path(__file__).with_name("keeper.py")
 PASSED = "passed"
 FAILED = "failed"
 NOT_RUN = "not run"
-LEFT_OUT = "left out"
 CANNOT_RUN = 77
 MAKE_CANNOT_RUN = re.compile(rf"make: \*\*\* \[.*\] \w+ {CANNOT_RUN}")
 """make exits with 2 after any error, but its last line has the exit code of the recipe."""
+SKIPPED = re.compile(r"^SKIPPED \[(\d+)\] (?!.*got empty parameter set)", re.MULTILINE)
+"""The test of a new format has no parameters until a release has recorded an archive with it."""
 NARROWING = re.compile(r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|SOAK_\w+|PYTEST_ADDOPTS")
 """Steps do not inherit these variables, with which they could pass without checking everything."""
 
@@ -34,6 +35,7 @@ class Result(NamedTuple):
     outcome: str
     note: str = ""
     seconds: int | None = None
+    commit: str = ""
 
 
 class Tree(NamedTuple):
@@ -64,13 +66,32 @@ def describe_change(before: Tree, after: Tree) -> str:
     return f"{files[0]} changed during the check" if files else ""
 
 
-def load(folder: Path, step: Step) -> Result:
+def is_ancestor(root: Path, commit: str, of: str) -> bool | None:
+    """A commit is its own ancestor. Returns None if this clone lacks one of the two."""
+    command = ["git", "merge-base", "--is-ancestor", commit, of]
+    code = subprocess.run(command, cwd=root, capture_output=True, check=False).returncode
+    return {0: True, 1: False}.get(code)
+
+
+def counts_for(check: Check, root: Path, result: Result, commit: str) -> bool:
+    if check.since is None:
+        return result.commit == commit
+    is_new = is_ancestor(root, result.commit, of=check.since) is False
+    return is_new and is_ancestor(root, result.commit, of=commit) is True
+
+
+def load(check: Check, step: Step, root: Path, commit: str) -> Result:
+    """Returns the step's latest result, if it counts for this commit."""
+    file = root / RESULTS / check.name / f"{step.name}.json"
     try:
-        return Result(**json.loads((folder / f"{step.name}.json").read_text("utf-8")))
+        result = Result(**json.loads(file.read_text("utf-8")))
     except FileNotFoundError:
         return Result(NOT_RUN, "not started")
     except ValueError, TypeError:
         return Result(NOT_RUN, "its saved result is damaged")
+    if not counts_for(check, root, result, commit):
+        return Result(NOT_RUN, f"its result of {result.commit[:8]} does not count for this commit")
+    return result
 
 
 def save(folder: Path, step: Step, result: Result) -> None:
@@ -105,82 +126,93 @@ def execute(step: Step, root: Path, log: Path, lock: IO[str]) -> int | None:
         keeper.wait()
 
 
-def judge(step: Step, code: int | None, output: str) -> Result:
+def judge(check: Check, step: Step, code: int | None, output: str) -> Result:
     lines = output.strip().splitlines()
     if code == 2 and lines and MAKE_CANNOT_RUN.fullmatch(lines[-1]):
         code = CANNOT_RUN
         lines.pop()
 
+    last_line = lines[-1] if lines else ""
     if code is None:
         return Result(FAILED, f"it exceeded its limit of {step.minutes_max:g} minutes")
     if code == CANNOT_RUN:
-        outcome = LEFT_OUT if step.is_optional else NOT_RUN
-        return Result(outcome, lines[-1] if lines else "it cannot run here")
+        return Result(NOT_RUN, last_line or "it cannot run here")
     if code != 0:
-        return Result(FAILED, f"exit code {code}")
-    if skipped := sum(map(int, re.findall(r"^SKIPPED \[(\d+)\]", output, re.MULTILINE))):
-        return Result(PASSED, f"skipped tests: {skipped}; its log says why")
+        return Result(FAILED, f"exit code {code}: {last_line.strip('= ')}".removesuffix(": "))
+    if skipped := sum(map(int, SKIPPED.findall(output))):
+        outcome = PASSED if check.may_skip_tests else FAILED
+        return Result(outcome, f"skipped tests: {skipped}; its log says why")
     return Result(PASSED)
 
 
-def run_steps(steps: Sequence[Step], root: Path, tree: Tree, lock: IO[str]) -> None:
-    folder = root / RESULTS / tree.commit
+def choose(check: Check, names: Sequence[str], root: Path, commit: str) -> list[Step]:
+    if names:
+        return [step for step in check.steps if step.name in names]
+    return [
+        step
+        for step in check.steps
+        if step.always_runs or load(check, step, root, commit).outcome != PASSED
+    ]
+
+
+def run_steps(check: Check, steps: Sequence[Step], root: Path, tree: Tree, lock: IO[str]) -> None:
+    folder = root / RESULTS / check.name
     folder.mkdir(exist_ok=True)
     for step in steps:
-        if load(folder, step).outcome == PASSED:
-            continue
         log = folder / f"{step.name}.log"
         print(f"{time.strftime('%T')} {step.name}: {log.relative_to(root)}", flush=True)
 
         # This result remains if we are stopped, in whichever way.
-        save(folder, step, Result(NOT_RUN, "interrupted, or still running"))
+        save(folder, step, Result(NOT_RUN, "interrupted, or still running", commit=tree.commit))
         began = time.monotonic()
         code = execute(step, root, log, lock)
         seconds = round(time.monotonic() - began)
 
         if change := describe_change(tree, read_tree(root)):
-            save(folder, step, Result(NOT_RUN, change, seconds))
+            save(folder, step, Result(NOT_RUN, change, seconds, tree.commit))
             return
-        result = judge(step, code, log.read_text("utf-8", errors="replace"))
-        save(folder, step, result._replace(seconds=seconds))
+        result = judge(check, step, code, log.read_text("utf-8", errors="replace"))
+        save(folder, step, result._replace(seconds=seconds, commit=tree.commit))
         print(f"{time.strftime('%T')} {step.name}: {result.outcome}", flush=True)
 
 
-def print_table(steps: Sequence[Step], root: Path, commit: str) -> bool:
-    """Returns whether all steps have passed, apart from optional ones that cannot run here."""
-    print(f"\n{'step':<16} {'result':<8} {'seconds':>7}")
+def print_table(check: Check, root: Path, commit: str) -> bool:
+    """Returns whether all steps have passed."""
+    print(f"\n{'step':<16} {'result':<8} {'commit':<8} {'seconds':>7}")
     outcomes = []
-    for step in steps:
-        result = load(root / RESULTS / commit, step)
+    for step in check.steps:
+        result = load(check, step, root, commit)
         seconds = "-" if result.seconds is None else result.seconds
-        print(f"{step.name:<16} {result.outcome:<8} {seconds:>7}  {result.note}".rstrip())
+        row = f"{step.name:<16} {result.outcome:<8} {result.commit[:8] or '-':<8} {seconds:>7}"
+        print(f"{row}  {result.note}".rstrip())
         outcomes.append(result.outcome)
 
     counts = ", ".join(f"{outcomes.count(each)} {each}" for each in (PASSED, FAILED, NOT_RUN))
-    if left_out := outcomes.count(LEFT_OUT):
-        counts += f", {left_out} {LEFT_OUT}"
-    print(f"commit {commit[:8]}: {counts}. The logs are in {RESULTS / commit}")
-    return outcomes.count(PASSED) + left_out == len(steps)
+    print(f"commit {commit[:8]}: {counts}. The logs are in {RESULTS / check.name}")
+    return outcomes.count(PASSED) == len(check.steps)
 
 
-def main(steps: Sequence[Step], root: Path, words: Sequence[str]) -> int:
-    names = [step.name for step in steps]
-    parser = argparse.ArgumentParser(prog="python -m tests.release_check", description=__doc__)
-    about = f"run only these: {', '.join(names)}"
-    parser.add_argument("steps", nargs="*", metavar="STEP", default=names, help=about)
+def main(check: Check, root: Path, words: Sequence[str]) -> int:
+    names = [step.name for step in check.steps]
+    program = f"python -m tests.release_check {check.name}"
+    parser = argparse.ArgumentParser(prog=program, description=__doc__)
+    about = f"run only these, even if they have passed: {', '.join(names)}"
+    parser.add_argument("steps", nargs="*", metavar="STEP", help=about)
     parser.add_argument("--table", action="store_true", help="only print the saved results")
     arguments = parser.parse_args(words)
     if unknown := [name for name in arguments.steps if name not in names]:
         parser.error(f"there is no step {unknown[0]}; choose from {', '.join(names)}")
 
     tree = read_tree(root)
+    if check.since is not None and not is_ancestor(root, check.since, of=tree.commit):
+        raise SystemExit(f"the history lacks the last release, {check.since}: use a full clone")
     if tree.changes:
         if arguments.table:
-            print_table(steps, root, tree.commit)
+            print_table(check, root, tree.commit)
         advice = "A release is a commit: commit or remove these changes first."
         raise SystemExit("\n".join([*tree.changes, advice]))
     if arguments.table:
-        return 0 if print_table(steps, root, tree.commit) else 1
+        return 0 if print_table(check, root, tree.commit) else 1
 
     (root / RESULTS).mkdir(parents=True, exist_ok=True)
     with (root / RESULTS / "lock").open("w") as lock:
@@ -191,7 +223,7 @@ def main(steps: Sequence[Step], root: Path, words: Sequence[str]) -> int:
 
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            run_steps([step for step in steps if step.name in arguments.steps], root, tree, lock)
+            run_steps(check, choose(check, arguments.steps, root, tree.commit), root, tree, lock)
         except KeyboardInterrupt:
-            print("\nInterrupted. The same command continues the check.")
-    return 0 if print_table(steps, root, tree.commit) else 1
+            print(f"\nInterrupted. `make {check.name}` runs the steps that have not passed.")
+    return 0 if print_table(check, root, tree.commit) else 1

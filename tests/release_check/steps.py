@@ -1,8 +1,11 @@
-"""The checks of a release. They run in this order, one at a time, since several judge times."""
+"""The checks of a release. Their steps run one at a time, since several judge times."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
+
+from tests.compat.releases import releases
 
 
 class Step(NamedTuple):
@@ -10,38 +13,76 @@ class Step(NamedTuple):
     command: str
     """A script for bash. The exit code 77 means that it cannot run here; its last line says why."""
     minutes_max: float
-    is_optional: bool = False
-    """Whether the check can pass if this step cannot run here."""
+    always_runs: bool = False
+    """Whether it runs again after it has passed, because it reads a result that can change."""
+
+
+class Check(NamedTuple):
+    name: str
+    """Its target in the Makefile, and the folder of its results."""
+    steps: Sequence[Step]
+    since: str | None = None
+    """If set, a result counts on all commits that follow its own, provided that it is later than
+    this one. Otherwise, it counts only on its own commit."""
+    may_skip_tests: bool = False
 
 
 WITH_TOOLS = ".ci/install promtool && .ci/install kube-apiserver && PATH=$PATH:$PWD/.venv/tools/bin"
-REAL_BALLOTS = """
-for folder in ../shared/data/elections ../shared/data/ballot-files; do
-    [ -d $folder ] || { echo "other people's ballots: $folder is not there"; exit 77; }
+PYTEST = ".venv/bin/python -m pytest -o faulthandler_timeout=900"
+NODE_UPGRADES = "tests/compat/test_upgrade.py"
+
+ARCHIVES = f"""
+.ci/install kube-apiserver && PATH=$PATH:$PWD/.venv/tools/bin \
+    make test-compat ALL=1 ARGS=--ignore={NODE_UPGRADES}
+"""
+# The test counts the elections that it finds, so it would not miss one.
+REAL_BALLOTS = f"""
+for file in ballot-files/EXPECTED.tsv \
+    elections/{{burlington-2009-mayor,debian-dpl-2020,glasgow-2007-govan}}/election.json \
+    elections/minneapolis-{{2013-park-at-large,2017-mayor}}/election.json \
+    elections/{{utah-sd11-2025-approval,vermont-2020-governor}}/election.json
+do
+    [ -f ../shared/data/$file ] || {{ echo "../shared/data/$file is missing"; exit 1; }}
 done
-.venv/bin/python -m pytest tests/ballot/election/counting/test_tally.py \
-    tests/ballot/files/test_known_winners.py
+{PYTEST} tests/ballot/election/counting/test_tally.py tests/ballot/files/test_known_winners.py
+"""
+UPGRADES = f"""
+{PYTEST} -n 2 --dist loadgroup {NODE_UPGRADES} tests/system/elections/test_upgrade.py \
+    tests/otp/durable/cluster/test_rolling_upgrade.py
 """
 
-STEPS = (
-    Step("lengths", ".venv/bin/python -m tests.release_check.lengths", minutes_max=5),
-    Step("real-ballots", REAL_BALLOTS, minutes_max=15, is_optional=True),
-    # CI installs the browsers and servers that later steps use.
-    Step("ci", "bash .ci/run --strict", minutes_max=180),
-    Step("very-long", f"{WITH_TOOLS} make test-long ARGS='-m very_long'", minutes_max=120),
-    Step("properties", "make test-long ARGS='-m hypothesis'", minutes_max=120),
-    Step("shop", ".venv/bin/python -m tests.shop --seed 4 --minutes 1", minutes_max=15),
-    Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
-    Step("test-compat", "make test-compat ALL=1", minutes_max=120),
-    Step("test-lowest", "make test-lowest", minutes_max=45),
-    Step("test-python", "make test-python", minutes_max=60),
-    Step("test-libraries", "make test-libraries", minutes_max=120),
-    # Timings do not judge here; that the benchmarks run to their end does.
-    Step("bench", "make bench ARGS=--once", minutes_max=60),
-    Step("age", ".venv/bin/python -m benchmarks.age --strict", minutes_max=30),
-    Step("test-portable", "make test-portable", minutes_max=70),
-    Step("test-next", "make test-next", minutes_max=90),
-    Step("test-server", "make test-server", minutes_max=120),
-    Step("test-kubernetes", "make test-kubernetes", minutes_max=120),
-    Step("soak", "make soak STRICT=1", minutes_max=360),
+GATE = Check(
+    "release-check",
+    (
+        Step("ci", ".ci/result", minutes_max=1, always_runs=True),
+        Step("archives", ARCHIVES, minutes_max=90),
+        Step("real-ballots", REAL_BALLOTS, minutes_max=15),
+        Step("upgrades", UPGRADES, minutes_max=30),
+        Step("install", f"{PYTEST} tests/release_check/install_and_run.py", minutes_max=30),
+    ),
 )
+
+PRE_RELEASE = Check(
+    "pre-release-check",
+    (
+        Step("very-long", f"{WITH_TOOLS} make test-long ARGS='-m very_long'", minutes_max=120),
+        Step("properties", "make test-long ARGS='-m hypothesis'", minutes_max=120),
+        Step("shop", ".venv/bin/python -m tests.shop --seed 4 --minutes 1", minutes_max=15),
+        Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
+        Step("test-lowest", "make test-lowest", minutes_max=45),
+        Step("test-python", "make test-python", minutes_max=60),
+        Step("test-libraries", "make test-libraries", minutes_max=120),
+        # Timings do not judge here; that the benchmarks run to their end does.
+        Step("bench", "make bench ARGS=--once", minutes_max=60),
+        Step("age", ".venv/bin/python -m benchmarks.age --strict", minutes_max=30),
+        Step("test-portable", "make test-portable", minutes_max=70),
+        Step("test-next", "make test-next", minutes_max=90),
+        Step("test-server", "make test-server", minutes_max=120),
+        Step("test-kubernetes", "make test-kubernetes", minutes_max=120),
+        Step("soak", "make soak STRICT=1", minutes_max=360),
+    ),
+    since=releases()[-1],
+    may_skip_tests=True,
+)
+
+CHECKS = {check.name: check for check in (GATE, PRE_RELEASE)}

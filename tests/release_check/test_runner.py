@@ -8,6 +8,7 @@ import re
 import signal
 import subprocess
 import sys
+import uuid
 from pathlib import Path
 
 import psutil
@@ -15,15 +16,16 @@ import pytest
 
 from otp.testing import eventually
 from tests.release_check.runner import Result, judge
-from tests.release_check.steps import REAL_BALLOTS, STEPS, Step
+from tests.release_check.steps import GATE, PRE_RELEASE, REAL_BALLOTS, Step
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = """
 import json, pathlib, signal, sys
-from tests.release_check.runner import Step, main
+from tests.release_check.runner import Check, Step, main
 signal.signal(signal.SIGINT, signal.default_int_handler)
-steps = [Step(*row) for row in json.loads(sys.argv[2])]
-sys.exit(main(steps, pathlib.Path(sys.argv[1]), sys.argv[3:]))
+rows, since = json.loads(sys.argv[2])
+check = Check('check', [Step(*row) for row in rows], since)
+sys.exit(main(check, pathlib.Path(sys.argv[1]), sys.argv[3:]))
 """
 COMMIT = "git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a"
 ORPHAN = "(setsid sh -c 'echo $$ >../pid.new; mv ../pid.new ../pid; exec sleep 600' &)"
@@ -43,8 +45,14 @@ class Project:
     def shell(self, line):
         subprocess.run(["sh", "-ec", line], cwd=self.root, env=self.environ, check=True)
 
-    def start(self, steps, *words, minutes_max=1, is_optional=False):
-        rows = json.dumps([(*step, minutes_max, is_optional) for step in steps.items()])
+    def commit(self):
+        """Makes a new commit, and returns its short name."""
+        self.shell(f"echo {uuid.uuid4()} >code; git add .; {COMMIT}")
+        head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=self.root, text=True)
+        return head[:8]
+
+    def start(self, steps, *words, minutes_max=1, always_runs=False, since=None):
+        rows = json.dumps([[(*step, minutes_max, always_runs) for step in steps.items()], since])
         check = subprocess.Popen(
             [sys.executable, "-c", PROGRAM, self.root, rows, *words],
             cwd=ROOT,
@@ -60,9 +68,10 @@ class Project:
         """Returns the exit code and the outcome of each step, with its note."""
         check = self.start(steps, *words, **options)
         self.output, _ = check.communicate(timeout=60)
-        row = r"^(\w+) +(passed|failed|not run|left out) +[\d-]+ *(.*)$"
+        row = r"^(\w+) +(passed|failed|not run) +(\S+) +[\d-]+ *(.*)$"
         rows = re.findall(row, self.output, re.M)
-        return check.returncode, {name: f"{one} {note}".strip() for name, one, note in rows}
+        self.commits = {name: commit for name, _, commit, _ in rows}
+        return check.returncode, {name: f"{one} {note}".strip() for name, one, _, note in rows}
 
     def orphan(self):
         file = self.root.parent / "pid"
@@ -91,8 +100,8 @@ def test_it_goes_on_after_a_failure_and_repeats_only_what_has_not_passed(project
     code, table = project.run(steps)
 
     assert code == 1
-    assert table == {"a": "failed exit code 1", "b": "passed", "c": "not run needs root"}
-    (log,) = project.root.glob("build/release-check/*/a.log")
+    assert table == {"a": "failed exit code 1: the cause", "b": "passed", "c": "not run needs root"}
+    (log,) = project.root.glob("build/checks/*/a.log")
     assert log.read_text() == "the cause\n"
 
     (tmp_path / "mended").touch()
@@ -100,25 +109,74 @@ def test_it_goes_on_after_a_failure_and_repeats_only_what_has_not_passed(project
     assert (tmp_path / "b").read_text() == "ran\n"
 
 
-def test_an_optional_step_may_be_left_out_but_must_not_fail(project):
-    code, table = project.run({"a": REAL_BALLOTS}, is_optional=True)
-    assert code == 0
-    assert table["a"].startswith("left out other people's ballots")
+@pytest.mark.long
+def test_missing_real_ballots_fail_their_step(project, tmp_path):
+    (tmp_path / "shared/data/elections").mkdir(parents=True)
+    (tmp_path / "shared/data/ballot-files").mkdir()
+    (tmp_path / "shared/data/ballot-files/EXPECTED.tsv").touch()
 
-    assert project.run({"a": "false"}, is_optional=True) == (1, {"a": "failed exit code 1"})
+    code, table = project.run({"a": REAL_BALLOTS})
+
+    assert code == 1
+    assert re.fullmatch(r"failed .*/election.json is missing", table["a"])
 
 
 @pytest.mark.long
-def test_results_count_only_for_their_commit_and_a_clean_tree(project):
+def test_results_of_the_gate_count_only_for_their_commit_and_a_clean_tree(project):
     steps = {"a": "true"}
+    first = project.commit()
     assert project.run(steps) == (0, {"a": "passed"})
 
     project.shell("echo b >code")
     assert project.run(steps) == (1, {})
     assert "commit or remove these changes" in project.output
 
-    project.shell(f"git add .; {COMMIT}")
-    assert project.run(steps, "--table") == (1, {"a": "not run not started"})
+    project.commit()
+    outdated = f"not run its result of {first} does not count for this commit"
+    assert project.run(steps, "--table") == (1, {"a": outdated})
+
+
+@pytest.mark.long
+def test_a_result_that_can_change_is_read_again(project, tmp_path):
+    steps = {"a": "test ! -e ../red"}
+    assert project.run(steps, always_runs=True)[0] == 0
+    (tmp_path / "red").touch()
+    assert project.run(steps, always_runs=True)[0] == 1
+
+
+@pytest.mark.long
+def test_after_a_fix_only_failed_and_named_steps_are_repeated(project, tmp_path):
+    steps = {"a": "true", "b": "test -e ../mended", "c": "test ! -e ../broken"}
+    release, first = project.commit(), project.commit()
+    assert project.run(steps, since=release)[0] == 1
+
+    (tmp_path / "mended").touch()
+    fix = project.commit()
+    assert project.run(steps, since=release)[0] == 0
+    assert project.commits == {"a": first, "b": fix, "c": first}
+
+    (tmp_path / "broken").touch()
+    code, table = project.run(steps, "c", since=release)
+    assert (code, table["c"]) == (1, "failed exit code 1")
+    assert project.commits == {"a": first, "b": fix, "c": fix}
+
+
+@pytest.mark.long
+def test_lasting_results_count_neither_for_the_next_release_nor_on_another_branch(project):
+    steps = {"a": "true"}
+    release, checked = project.commit(), project.commit()
+    assert project.run(steps, since=release)[0] == 0
+    project.commit()
+    assert project.run(steps, "--table", since=release)[0] == 0
+
+    assert project.run(steps, "--table", since=checked)[0] == 1
+
+    project.shell(f"git checkout -q {release}")
+    project.commit()
+    assert project.run(steps, "--table", since=release)[0] == 1
+
+    assert project.run(steps, since="0" * 8) == (1, {})
+    assert "use a full clone" in project.output
 
 
 @pytest.mark.long
@@ -185,16 +243,22 @@ def test_a_step_fails_at_its_time_limit(project):
 def test_the_exit_code_of_a_recipe_is_read_through_make(project, tmp_path, code, row):
     (tmp_path / "Makefile").write_text(f"a:\n\t@echo no root; exit {code}\n")
     project.environ["MAKELEVEL"] = "1"
-    assert project.run({"a": "make -f ../Makefile"}) == (1, {"a": row})
+    code, table = project.run({"a": "make -f ../Makefile"})
+    assert (code, table["a"].partition(":")[0]) == (1, row)
 
 
-def test_skipped_tests_are_counted():
+@pytest.mark.parametrize(("check", "outcome"), [(GATE, "failed"), (PRE_RELEASE, "passed")])
+def test_skipped_tests_are_counted_and_fail_the_gate(check, outcome):
     output = "SKIPPED [2] a.py:1: needs etcd\nSKIPPED [1] b.py:1: needs root\n"
-    assert judge(STEPS[0], 0, output) == Result("passed", "skipped tests: 3; its log says why")
+    output += "SKIPPED [1] c.py:1: got empty parameter set for (archive)\n"
+    expected = Result(outcome, "skipped tests: 3; its log says why")
+    assert judge(check, check.steps[0], 0, output) == expected
 
 
-@pytest.mark.parametrize("step", STEPS, ids=lambda step: step.name)
-def test_each_step_is_in_the_manual_and_its_target_exists(step: Step):
-    assert f"| `{step.name}` |" in (ROOT / "docs/contributing/releasing.md").read_text("utf-8")
+@pytest.mark.parametrize("step", [*GATE.steps, *PRE_RELEASE.steps], ids=lambda step: step.name)
+def test_each_step_is_in_the_manual_and_its_targets_and_files_exist(step: Step):
+    assert f"`{step.name}`" in (ROOT / "docs/contributing/releasing.md").read_text("utf-8")
     for target in re.findall(r"\bmake (\S+)", step.command):
         assert f"\n{target}:" in (ROOT / "Makefile").read_text("utf-8")
+    for file in re.findall(r"(?:tests|\.ci)/\S+", step.command):
+        assert (ROOT / file).exists()

@@ -28,6 +28,7 @@ case "${{0##*/}} $*" in
 {cases}
 esac
 """
+COMMIT = "git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a"
 HANGS = "'make simulate'*) hang simulators;; 'make test-long'*) hang long;;"
 
 
@@ -36,17 +37,17 @@ def start(tmp_path):
     """Returns a function that starts CI. Its argument has the cases of the stand-ins' `case`."""
     started = []
 
-    def start(cases, *options):
+    def start(cases):
         for name in PROGRAMS:
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / name).write_text(STAND_IN.format(cases=cases))
             (tmp_path / name).chmod(0o755)
-        for name in (".ci/run", ".ci/step"):
+        for name in (".ci/run", ".ci/step", ".ci/result"):
             shutil.copy(ROOT / name, tmp_path / name)
 
         environ = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
-        environ["PYTHON"] = "unused"
-        command = ["env", "--default-signal", "bash", tmp_path / ".ci/run", *options]
+        environ |= {"PYTHON": "unused", "HOME": str(tmp_path / "home")}
+        command = ["env", "--default-signal", "bash", tmp_path / ".ci/run"]
         started.append(subprocess.Popen(command, env=environ, stdout=subprocess.PIPE, text=True))
         return started[-1]
 
@@ -61,6 +62,19 @@ def summary(run):
     output, _ = run.communicate(timeout=60)
     table, skipped = output.split("== What was checked\n")[1].split("== What was skipped\n")
     return dict(re.findall(r"^(\S+) +[\d-]+  (.+)$", table, re.M)), skipped
+
+
+def shell(folder, line):
+    environ = {"PATH": os.environ["PATH"], "HOME": str(folder / "home")}
+    return subprocess.run(["sh", "-ec", line], cwd=folder, env=environ, check=False).returncode
+
+
+@pytest.fixture
+def repository(tmp_path):
+    """Makes the folder of `start` a clean clone, whose only tracked file is `code`."""
+    ignore = "printf '%s\\n' '*' '!/code' '!/new' >.gitignore"
+    assert shell(tmp_path, f"git init -q; {ignore}; echo a >code; git add code; {COMMIT}") == 0
+    return tmp_path
 
 
 def hanging(folder, name):
@@ -94,11 +108,39 @@ def test_a_green_run_says_what_it_has_checked_and_skipped(start):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("cases", "code"), [("", 0), ("*tests.chaos.durable*) exit 77;;", 77)])
-def test_a_strict_run_passes_only_without_skipped_steps(start, cases, code):
-    run = start(cases, "--strict")
+def test_a_green_run_is_recorded_for_its_commit_only(start, repository):
+    summary(start(""))
+    assert shell(repository, ".ci/result") == 0
+
+    assert shell(repository, f"{COMMIT}; .ci/result") == 77
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cases", ["'make docs') exit 2;;", "*tests.chaos.durable*) exit 77;;"])
+def test_a_failed_or_skipped_step_replaces_a_green_result(start, repository, cases):
+    summary(start(""))
+    summary(start(cases))
+    assert shell(repository, ".ci/result") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("before", "during"),
+    [
+        ("echo b >code", "git checkout -q code"),
+        ("touch new", "true"),
+        ("true", "echo b >code; echo a >code"),
+        ("true", COMMIT),
+    ],
+)
+def test_a_run_with_changes_passes_but_is_not_recorded(start, repository, before, during):
+    shell(repository, before)
+
+    run = start(f"'make docs') {during};;")
+
     summary(run)
-    assert run.returncode == code
+    assert run.returncode == 0
+    assert shell(repository, ".ci/result") == 77
 
 
 @pytest.mark.long
