@@ -1,4 +1,4 @@
-# Download the weights, then type `otp run` in this folder. See docs/otp/libraries.md#serve-a-model.
+# Download the weights, then type `otp run` in this folder. See README.md.
 id: model
 node: {name: model, release: .}
 children:

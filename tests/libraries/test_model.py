@@ -1,4 +1,4 @@
-"""Follows "Serve a model" in libraries.md. The tests share a node: torch imports slowly."""
+"""Follows examples/model/README.md. The tests share a node: torch imports slowly."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ pytestmark = [
 ]
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = (ROOT / "docs/otp/libraries.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "examples/model/README.md").read_text(encoding="utf-8")
 START, DEPLOY = re.findall(r"^```sh\n(.*?)^```$", GUIDE, re.M | re.S)
 SECONDS_MAX = 600
 CAT = "A cat sleeps."

@@ -14,6 +14,7 @@ import logging.handlers
 import os
 import pickle
 import queue
+import shutil
 import sys
 import threading
 import weakref
@@ -23,7 +24,7 @@ import pytest
 
 import otp
 from otp.tasks import log_readers, log_socket, log_values
-from tests.otp.programs import SECONDS_MAX, page_runner, run_python
+from tests.otp.programs import ROOT, SECONDS_MAX, run_python
 from tests.otp.tasks import log_workers
 from tests.otp.tasks.logging_cases import output
 
@@ -496,11 +497,12 @@ with otp.Executor(1, initializer=loguru_bridge.in_worker) as executor:
 
 
 @pytest.mark.long
-def test_the_guides_recipe_for_loguru(tmp_path):
+def test_the_example_for_loguru(tmp_path):
     pytest.importorskip("loguru")
-    run = page_runner("docs/otp/executor-reference.md", tmp_path)
+    shutil.copy(ROOT / "examples/loguru_bridge.py", tmp_path)
     (tmp_path / "pay.py").write_text(LOGURU_PAY)
-    assert run("pay.py") == "pay: paid {'order': 17}\n"
+    done = run_python("pay.py", cwd=tmp_path)
+    assert (done.returncode, done.stdout) == (0, "pay: paid {'order': 17}\n"), done.stderr
 
     (tmp_path / "shipping.py").write_text(LOGURU_MODULE)
     (tmp_path / "main.py").write_text(LOGURU_SCRIPT)
