@@ -152,9 +152,3 @@ def has_group(tree: WireSupervisor) -> bool:
     return any(
         isinstance(one, WireSupervisor) and one.strategy in GROUP_STRATEGIES for one in specs
     )
-
-
-def uses_update_group(tree: WireSupervisor) -> bool:
-    """Whether anything in this tree has `update: {group: true}`."""
-    specs = [tree, *(spec for _, spec, _ in walk(tree))]
-    return any(_setting(spec, None) for spec in specs)
