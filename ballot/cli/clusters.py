@@ -43,8 +43,7 @@ CLUSTER_EXAMPLES = """examples:
   ballot cluster --nodes 32 --base-port 9000
   ballot cluster --public-url 'https://{community}.example.org'     behind a reverse proxy
 
-While the cluster is running, you can use these commands in another terminal: ballot status, create,
-add-voters, open, cast, close, results and move."""
+While the cluster is running, use commands such as `ballot create` in another terminal."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

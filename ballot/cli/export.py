@@ -27,9 +27,8 @@ LOG_SECONDS_MAX = scaled(120.0)
 """Limit for reading the whole log."""
 POLL_SECONDS = 0.05
 
-HELP = """The export contains the candidates, the rules and the number of voters who made each
-choice. It does not reveal who voted or when. Anyone can count it with `ballot count DIR`, even
-without a cluster."""
+HELP = """The export does not reveal who voted or when. Anyone can count it with
+`ballot count DIR`, even without a cluster."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

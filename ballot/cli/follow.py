@@ -21,10 +21,9 @@ HELP = """examples:
 
 No access to the cluster is needed. If one site does not respond, the next one is used.
 
-COMMAND receives JSON on standard input: the change, the current state of the election, and the
-result if there is one. It has 60 s to finish with exit code 0. If it fails, it is retried after
-1 s, then 2 s, and so on up to 10 minutes, while later changes wait. The same change can be
-delivered twice, so use its `id` to detect duplicates.
+COMMAND receives the change, the election and any result as JSON on standard input. Unless it exits
+with 0 within 60 s, it is retried after pauses that double from 1 s to 10 minutes. The same change
+can be delivered twice, so use its `id` to detect duplicates.
 
 `ballot follow` exits when the result is final."""
 

@@ -66,8 +66,7 @@ from ballot.report.conditions import rules_without_effect
 from ballot.report.names import printable
 
 ADD_HELP = """If the vote uses personal links, FILE is a list of the new members. Their links are
-added to the links file that `ballot create` wrote, which is expected in the same folder as FILE.
-Members who already have a link keep it."""
+added to the links file. Members who already have a link keep it."""
 
 REMOVE_HELP = """examples:
   ballot remove-voters lake/board ann@example.org               Ann can no longer vote

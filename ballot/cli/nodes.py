@@ -55,15 +55,14 @@ LAG_MAX = 1_000
 CLOCK_SECONDS_MAX = 5.0
 """A clock that is more wrong is reported: elections open and close by the clock of their writer."""
 
-DRAIN_HELP = """Other nodes take over as the writer of all this node's elections. The command waits
-until every election with a copy on this node has four complete copies elsewhere. You can then
-switch the machine off. If it is not back within five minutes, its copies are rebuilt on other
-nodes.
+DRAIN_HELP = """The command hands this node's elections to other writers, and waits until each has
+four complete copies elsewhere. You can then switch the machine off. If it is not back within five
+minutes, its copies are rebuilt on other nodes.
 
 The node can become a writer again after its next start, or after you use --undo."""
 
 REMOVE_HELP = """Use this for a machine that is not coming back. Its copies are rebuilt on other
-nodes. You do not need to remove a node that is only switched off for a while."""
+nodes."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

@@ -47,13 +47,10 @@ TRIES_MAX = 10
 
 HELP = """Without --yes, the command only shows the surviving logs and what may be missing.
 
---all covers every election that has stopped permanently. It skips elections that will resume
-automatically, or as soon as an unreachable node comes back.
+--all skips elections that will resume automatically, or when an unreachable node comes back.
 
-Use --records after the record store has been lost or restored from a backup. This does not lose
-any ballots. Start all remaining nodes first, because nodes that do not respond are ignored.
-Sleeping elections are woken a few at a time, so hundreds of them take several minutes.
---records also replicates the elections of a single server that has joined a cluster.
+Use --records after the record store has been lost or restored, or a single server has joined a
+cluster. Start all remaining nodes first. It loses no ballots, but can take several minutes.
 
 A recovery can also lose the most recent removals of members. Run `ballot remove-voters KEY` to
 reapply them."""

@@ -36,10 +36,9 @@ EXAMPLES = """examples:
   ballot backup votes.backup
   ballot serve --dir ~/new --restore votes.backup
 
-The site listens on 127.0.0.1. Use a reverse proxy such as Caddy to make it public over HTTPS. The
-email settings are in DIR/mail.env. The keys of secret votes are outside DIR, in
-~/.local/state/ballot/keys: to move a server, move both folders. SIGTERM or Ctrl-C shuts the server
-down gracefully."""
+Use a reverse proxy such as Caddy to make the site public over HTTPS. The email settings are in
+DIR/mail.env. The keys of secret votes are outside DIR, in ~/.local/state/ballot/keys: to move a
+server, move both folders. SIGTERM or Ctrl-C shuts the server down gracefully."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

@@ -57,12 +57,9 @@ STOPPED = "stopped"
 ASLEEP = "asleep"
 """Stands for the writer of a finished election without processes."""
 
-HELP = """Without KEY, the exit code is 1 if any election has too few copies to continue, because
-its other copies are lost or on unreachable nodes. This includes finished elections, even those that
-are asleep. The exit code is also 1 if the record store is unreachable or has lost elections,
-or if the disk of a single server is read-only.
-
-A finished election shown as `asleep` needs no writer, and listing it does not wake it."""
+HELP = """Without KEY, the exit code is 1 if any election, even one that is `asleep`, has too few
+reachable copies to continue. It is also 1 if the record store is unreachable or has lost elections,
+or if the disk of a single server is read-only."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
