@@ -27,6 +27,10 @@ SECTIONS: Final[dict[type, str]] = {
     otp.TlsFiles: "[mapping](#tls)",
 }
 """Links to the sections that describe nested structs."""
+_AUTOMATIC_RULES: Final = frozenset(
+    ["duplicate", "winner", "blank", "transfer", "strength", "casting_vote", "bloc", "vacant_seats"]
+)
+"""Nobody needs to set these rules, so the page lists only their values."""
 _SIMPLE: Final = {str: "string", int: "integer", float: "number", bool: "`true` or `false`"}
 _BALLOTS: Final = {
     "r": "rank the candidates",
@@ -39,6 +43,8 @@ _BALLOTS: Final = {
 def election_regions() -> dict[str, str]:
     """Returns the tables of the election file."""
     question = election_file.FileQuestion.__struct_fields__
+    rules = list(source.fields(Rules))
+    automatic = [(f"`{f.name}`", _type(f.type)) for f in rules if f.name in _AUTOMATIC_RULES]
     methods = [
         (
             f"`{method}`",
@@ -57,7 +63,8 @@ def election_regions() -> dict[str, str]:
         "question": _table(source.fields(election_file.PaperQuestion)),
         "candidate": _table(source.fields(election_file.Person)),
         "methods": md.table(("method", "what voters do", "seats", "defaults that differ"), methods),
-        "rules": _table(source.fields(Rules)),
+        "rules": _table(f for f in rules if f.name not in _AUTOMATIC_RULES),
+        "automatic rules": md.table(("field", "type"), automatic),
     }
 
 

@@ -17,7 +17,7 @@ from otp.cli.main import main
 from otp.testing import eventually
 from tests.support.ports import ports_in_a_row
 
-GUIDE = Path(__file__).parents[2] / "docs/elections/sites.md"
+GUIDE = Path(__file__).parents[2] / "docs/elections/four-communities.md"
 SECONDS_MAX = 60.0
 
 NGINX = """

@@ -34,7 +34,7 @@ SECONDS_MAX = 120
 ELECTION = "/api/elections/{facility}/{id}"
 UNAVAILABLE = 503
 STREAMS_MAX = 1_000
-"""As in docs/elections/sites.md."""
+"""As in docs/elections/four-communities.md."""
 
 ONE_QUESTION = "{key: a/one, title: T, method: irv, candidates: {x: X, y: Y}}"
 TWO_QUESTIONS = """\

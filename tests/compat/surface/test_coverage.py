@@ -32,7 +32,7 @@ NEVER_PROVOKED = {
 """The documented statuses that no route is recorded with, and the reason."""
 REFUSAL_EXCEPTIONS = {}
 """Refusals of single routes that are not recorded, with the reason or `NEW`."""
-PAGES_WITH_STATUSES = ("http-api.md", "sites.md", "timeouts.md")
+PAGES_WITH_STATUSES = ("http-api.md", "four-communities.md", "limits.md")
 NEW_VARIABLES = set()
 """Documented variables that are not released yet. `otp_variables.py` must already see them."""
 
