@@ -1,4 +1,4 @@
-"""Follows docs/otp/kubernetes-recovery.md, with a real API server and nodes as plain processes."""
+"""Recovers as in docs/otp/kubernetes.md, with a real API server and nodes as plain processes."""
 
 import json
 import os
@@ -30,7 +30,7 @@ pytestmark = [
 ]
 
 ROOT = Path(__file__).parents[4]
-GUIDE = (ROOT / "docs/otp/kubernetes-recovery.md").read_text()
+GUIDE = (ROOT / "docs/otp/kubernetes.md").read_text()
 MANIFESTS = ROOT / "deploy/kubernetes"
 PODS = ("shop-0", "shop-1", "shop-2")
 CHILDREN = ("shows", "orders")
@@ -40,6 +40,8 @@ wait_for = partial(eventually, within=WAIT_SECONDS, ignoring=(otp.OtpError, OSEr
 
 EXEC = """
 kubectl() {
+  set -- "${@/\\/tmp\\/shop.zip//data/shop.zip}"
+  [ "$1" != cp ] || { cp "$PODS/${2/:/}" "$3"; return; }
   [ "$1" = exec ] || { command kubectl "$@"; return; }
   shift
   [ "$1" != -i ] || shift
@@ -48,7 +50,10 @@ kubectl() {
   [ -e "$pod/running" ] && OTP_RUNS_DIR=$pod/run "${@//\\/data/$pod/data}"
 }
 """
-"""Without a kubelet, `kubectl exec` runs its command here, with the pod's volume as /data."""
+"""Without a kubelet, `kubectl exec` runs its command here, with the pod's volume as /data.
+
+The backup in the pod's /tmp is kept on that volume too.
+"""
 
 
 class Shop:
@@ -196,6 +201,6 @@ def test_the_guide_brings_back_every_acknowledged_change_once(shop):
     shop.check_each_line_is_there_once("after the import")
 
     shop.write("before the backup", after=5)
-    shop.follow("Make a backup")
+    shop.follow("Backups")
     shop.follow("Restore a backup into a new namespace")
     shop.check_each_line_is_there_once("after the restore")
