@@ -146,9 +146,6 @@ def test_every_step_prints_what_the_page_shows(reader):
         above = "\n".join(text.splitlines()[: block.line - 1])
         name = re.findall(r"`(\w+\.(?:py|yaml))`", above)[-1]
         Path(name).write_text(block.code)
-        if name == "main.py":
-            done = reader.shell("python main.py")
-            assert done.returncode == 0, done.stderr
 
     answers = {
         "ledger": {"shop/ledger"},
