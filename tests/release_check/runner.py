@@ -15,8 +15,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from tests.release_check.steps import Check, Step
-
 RESULTS = Path("build/checks")
 KEEPER = Path(__file__).with_name("keeper.py")
 PASSED = "passed"
@@ -29,6 +27,25 @@ SKIPPED = re.compile(r"^SKIPPED \[(\d+)\] (?!.*got empty parameter set)", re.MUL
 """The test of a new format has no parameters until a release has recorded an archive with it."""
 NARROWING = re.compile(r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|SOAK_\w+|PYTEST_ADDOPTS")
 """Steps do not inherit these variables, with which they could pass without checking everything."""
+
+
+class Step(NamedTuple):
+    name: str
+    command: str
+    """A script for bash. The exit code 77 means that it cannot run here; its last line says why."""
+    minutes_max: float
+    always_runs: bool = False
+    """Whether it runs again after it has passed, because it reads a result that can change."""
+
+
+class Check(NamedTuple):
+    name: str
+    """Its target in the Makefile, and the folder of its results."""
+    steps: Sequence[Step]
+    since: str | None = None
+    """If set, a result counts on all commits that follow its own, provided that it is later than
+    this one. Otherwise, it counts only on its own commit."""
+    may_skip_tests: bool = False
 
 
 class Result(NamedTuple):

@@ -2,30 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
-
 from tests.compat.releases import releases
-
-
-class Step(NamedTuple):
-    name: str
-    command: str
-    """A script for bash. The exit code 77 means that it cannot run here; its last line says why."""
-    minutes_max: float
-    always_runs: bool = False
-    """Whether it runs again after it has passed, because it reads a result that can change."""
-
-
-class Check(NamedTuple):
-    name: str
-    """Its target in the Makefile, and the folder of its results."""
-    steps: Sequence[Step]
-    since: str | None = None
-    """If set, a result counts on all commits that follow its own, provided that it is later than
-    this one. Otherwise, it counts only on its own commit."""
-    may_skip_tests: bool = False
-
+from tests.release_check.runner import Check, Step
 
 WITH_TOOLS = ".ci/install promtool && .ci/install kube-apiserver && PATH=$PATH:$PWD/.venv/tools/bin"
 PYTEST = ".venv/bin/python -m pytest -o faulthandler_timeout=900"

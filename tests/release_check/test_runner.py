@@ -15,8 +15,8 @@ import psutil
 import pytest
 
 from otp.testing import eventually
-from tests.release_check.runner import Result, judge
-from tests.release_check.steps import GATE, PRE_RELEASE, REAL_BALLOTS, Step
+from tests.release_check.runner import Result, Step, judge
+from tests.release_check.steps import GATE, PRE_RELEASE, REAL_BALLOTS
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = """
