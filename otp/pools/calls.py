@@ -8,7 +8,6 @@ from types import FunctionType
 lazy from collections.abc import Callable
 lazy from typing import Any
 
-from otp.core.errors import TaskFailed
 from otp.core.reason import Reason
 from otp.pools import by_name, errors, pickles
 from otp.pools.dispatch import Call, Loss
@@ -20,6 +19,9 @@ NAME_CHARS_MAX = 100
 """An error cuts longer names of functions."""
 CANCELLED = object()
 """The result of a call that a shutdown has dropped."""
+
+type TaskFailedMaker = Callable[..., Exception]
+"""Takes `task` and `reason`."""
 
 
 class Failure:
@@ -103,13 +105,13 @@ def _decode(entries: list[Any], remote_traceback: Callable[[str], BaseException]
     return values
 
 
-def record_loss(loss: Loss, place: Place, reason: Reason, kind: type[TaskFailed]) -> Failure:
+def record_loss(loss: Loss, place: Place, reason: Reason, task_failed: TaskFailedMaker) -> Failure:
     """Returns the failure for a worker's death. A chunk keeps the results from before it."""
     call = loss.call
     if loss.item is None:
-        return crash(call, reason, kind)
+        return crash(call, reason, task_failed)
 
-    failure = Failure(kind(task=_name(call, loss.item), reason=reason))
+    failure = Failure(task_failed(task=_name(call, loss.item), reason=reason))
     if call.kind != CHUNK:
         call.values.append(failure)
     elif len(call.values) <= loss.item:  # else the worker had already sent this item's result
@@ -120,9 +122,9 @@ def record_loss(loss: Loss, place: Place, reason: Reason, kind: type[TaskFailed]
     return failure
 
 
-def crash(call: Call, reason: Reason, kind: type[TaskFailed]) -> Failure:
+def crash(call: Call, reason: Reason, task_failed: TaskFailedMaker) -> Failure:
     """Returns the failure of a whole call."""
-    return Failure(kind(task=_name(call, None), reason=reason))
+    return Failure(task_failed(task=_name(call, None), reason=reason))
 
 
 def _name(call: Call, item: int | None) -> str:

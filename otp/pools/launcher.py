@@ -7,19 +7,19 @@ import socket
 import sys
 import threading
 import weakref
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from multiprocessing import connection
-lazy from collections.abc import Callable
+lazy from collections.abc import Callable, Iterator
 lazy from multiprocessing.context import BaseContext
 lazy from typing import Any
 
 from otp.core.errors import StartError
-from otp.core.system import frozen
 from otp.pools import by_name, orphans, script_file, start_method, wire, worker
 from otp.pools.dispatch import Backlog
 from otp.pools.link import Link
 from otp.pools.place import IS_CHILDLESS, ITEM, Place
+lazy from otp.core.system import frozen
 lazy from otp.pools.undertaker import Undertaker
 
 if hasattr(os, "fork"):
@@ -29,6 +29,12 @@ SOCKET_BUFFER_BYTES = 2 * 1024 * 1024
 """Lets an array of a megabyte go in one system call, where the system allows so much."""
 _SO_NOSIGPIPE = 0x1022
 """On macOS, whose older versions have no MSG_NOSIGNAL."""
+_STANDARD_MODULES_OF_WORKERS = (
+    "multiprocessing.heap",
+    "multiprocessing.popen_forkserver",
+    "multiprocessing.synchronize",
+)
+"""A child of a fork server needs these to unpickle its arguments."""
 
 _process: Any = multiprocessing.process
 _program_ends: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -206,7 +212,8 @@ class Launcher:
         arguments = _Script(self._script), sock, lifeline, place, _SetupAsFrame(plan, frames)
         process = plan.new_process(target=worker.work, args=arguments)
         try:
-            _start(process)
+            with _preloading(plan):
+                _start(process)
         except (EOFError, ConnectionError) as error:
             problem = "it has ended the fork server (stderr says how); if it calls a pool"
             raise script_file.guard_error(plan.who, problem) from error
@@ -233,6 +240,27 @@ def _preloads_script(context: BaseContext) -> bool:
     from multiprocessing import forkserver
 
     return script_file.MAIN in forkserver._forkserver._preload_modules  # type: ignore[attr-defined]
+
+
+@contextmanager
+def _preloading(plan: Plan) -> Iterator[None]:
+    """Lets a fork server that starts now import once what each worker would import again."""
+    if start_method.method_of(plan.context) != "forkserver":
+        yield
+        return
+    from multiprocessing import forkserver
+
+    ours = ["otp.pools.worker", *_STANDARD_MODULES_OF_WORKERS]
+    if plan.setup.variables is not None:
+        ours.append("otp.pools.variable_notice")
+    server: Any = forkserver._forkserver
+    with _starting:
+        theirs = server._preload_modules
+        try:
+            server._preload_modules = [*theirs, *ours]
+            yield
+        finally:
+            server._preload_modules = theirs
 
 
 def _read_script() -> bytes | None:

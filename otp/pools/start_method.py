@@ -35,7 +35,9 @@ def forks(context: BaseContext) -> bool:
 def chosen_method() -> str | None:
     """Returns the method that the program has set, if any. A worker has that of its pool."""
     method = multiprocessing.get_start_method(allow_none=True)
-    if method != _default_method() or multiprocessing.parent_process() is not None:
+    if method in (None, "fork") or multiprocessing.parent_process() is not None:
+        return method
+    if method != _default_method():
         return method
 
     # The first `Lock` or `Queue` also fixes the default method, and leaves no other trace.
@@ -52,6 +54,7 @@ def chosen_method() -> str | None:
 
 
 def _default_method() -> str:
+    """Python imports `tempfile` and writes a file to decide this, so a forking pool never asks."""
     return multiprocessing.get_all_start_methods()[0]
 
 
@@ -66,9 +69,11 @@ def _has_gevent() -> bool:
 
 
 def _check_can_fork(who: str) -> None:
-    if "fork" not in multiprocessing.get_all_start_methods():
+    try:
+        multiprocessing.get_context("fork")
+    except ValueError:
         reason = 'this system cannot fork; pass fork=False, whose workers start with "spawn"'
-        raise StartError(who=who, reason=reason)
+        raise StartError(who=who, reason=reason) from None
     if _has_gevent():  # each fork would run the program's greenlets
         reason = "a program with gevent's patches cannot be forked; pass fork=False"
         raise StartError(who=who, reason=reason)
