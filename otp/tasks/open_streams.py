@@ -19,7 +19,7 @@ import time
 from collections.abc import Collection
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from typing import Protocol, runtime_checkable
 
 from otp.client.tasks import CallThread
 from otp.core.system.descriptors import is_writable
@@ -30,6 +30,14 @@ ASK_SECONDS = 0.05
 """The pause between two requests to stop."""
 
 _streams: set[Stream] = set()
+
+
+@runtime_checkable
+class Engine(Protocol):
+    """The owner of the thread that serves an executor or a pool, with or without a node."""
+
+    def expects_result(self, generators: Collection[object]) -> bool:
+        """Whether a call other than these futures can run now."""
 
 
 class Stream:
@@ -113,8 +121,7 @@ def _can_go_on(thread: threading.Thread) -> bool:
     """Whether a thread may run on without the help of another. In doubt, it may."""
     frame = sys._current_frames().get(thread.ident or 0)
     owner = getattr(getattr(thread, "_target", None), "__self__", None)
-    is_engine = hasattr(owner, "expects_result") and thread.name == "otp pool"
-    if isinstance(owner, CallThread) or is_engine:
+    if isinstance(owner, Engine | CallThread):
         while frame is not None and frame.f_code.co_name != "_invoke_callbacks":
             frame = frame.f_back
         is_in_callback = frame is not None
@@ -130,14 +137,11 @@ def _can_go_on(thread: threading.Thread) -> bool:
     return (module, function) != ("concurrent.futures.thread", "_worker")
 
 
-def _expects_result(thread: Any) -> bool:
+def _expects_result(owner: Engine | CallThread) -> bool:
     """Whether a call other than a generator is running. Its result may wake a reader."""
-    futures = {stream.future for stream in _streams.copy()} - {None}
-    if not isinstance(thread, CallThread):  # the engine of a process pool
-        return bool(thread.expects_result(futures))
-    calls = thread._unfinished.copy()
-    generators = sum(getattr(call, "future", None) in futures for call in calls)
-    return generators < min(len(calls), getattr(thread, "workers", len(calls)))
+    if isinstance(owner, Engine):
+        return owner.expects_result({stream.future for stream in _streams.copy()} - {None})
+    return bool(owner._unfinished)  # it serves tasks, and none of those is a generator
 
 
 def _has_other_greenlets() -> bool:
