@@ -23,12 +23,15 @@ from otp.cli.main import parser as otp_parser
 _EXAMPLES: Final = re.compile(r"examples?:\n", re.IGNORECASE)
 _VALUE: Final = re.compile(r" [A-Z]+(?=`)")
 _MIN_COMMANDS_TO_SHARE: Final = 3
-_FILE_PAGES: Final = {
+_PAGES: Final = {
     "ballot create": "[The election file](election-file.md) describes FILE.",
     "ballot node": "[node.yaml](node-yaml.md) describes FILE. SIGTERM stops the node gracefully.",
-    "ballot web": "[Sites](sites.md) explains the settings. `ballot cluster` starts its own sites.",
+    "ballot web": "[Start the sites](four-communities.md#4-start-the-sites) explains the settings.",
+    "otp deploy": "See [its steps](updates.md#steps-of-a-deploy). Ctrl-C undoes a deploy.",
+    "otp rollback": "See [Go back](deploy.md#go-back).",
+    "otp upgrade": "See [Upgrade otp](upgrade.md#what-otp-upgrade-does).",
 }
-"""The epilogs of these commands summarise a file that has a page of its own."""
+"""The epilogs of these commands summarise another page, so their sections link to it instead."""
 
 
 def ballot_regions() -> dict[str, str]:
@@ -111,14 +114,15 @@ def _section(
     rows = [row for row in _rows(parser) if row not in shared_rows]
     shared = [_VALUE.sub("", row[0]) for row in _rows(parser) if row in shared_rows]
     about = parser.description or summary
+    usage = list(_usage(parser, _arguments(parser)))
     return md.blocks(
         f"### {name}",
         *_text(f"{about[0].upper()}{about[1:].removesuffix('.')}."),
-        md.fenced("text", " ".join([name, *_usage(parser, _arguments(parser))])),
+        md.fenced("text", " ".join([name, *usage])) if usage != ["[OPTIONS]"] else "",
         md.table(("argument", "meaning"), rows),
         f"[Shared arguments](#shared-arguments): {', '.join(shared)}." if shared else "",
         *(text for text in _conflicts(parser) if text not in shared_conflicts),
-        *_text(parser.epilog or "") if name not in _FILE_PAGES else [_FILE_PAGES[name]],
+        *_text(parser.epilog or "") if name not in _PAGES else [_PAGES[name]],
     )
 
 

@@ -18,58 +18,49 @@ Tables: TypeAlias = Mapping[str, Mapping[str, str]]
 
 BALLOT: Final[Tables] = {
     "commands": {
-        "BALLOT_CONFIG": "The path of a [node.yaml](node-yaml.md). It is the default for "
-        "`--config`, so set it on every machine of a cluster.",
-        "BALLOT_BASE_PORT": "The default for `--base-port` of `ballot cluster` and `ballot demo`. "
-        "If it is set, these commands do not look for other free ports.",
+        "BALLOT_CONFIG": "The default for `--config`: the path of a [node.yaml](node-yaml.md).",
+        "BALLOT_BASE_PORT": "The default for `--base-port`. If it is set, no other free ports "
+        "are tried.",
     },
     "email": {
         "SMTP_URL": "The mail server: `smtp://user:password@host:587` for STARTTLS, or "
         "`smtps://user:password@host` for TLS on port 465. Percent-encode special characters in "
         "the password, such as `%40` for `@`. Without this variable, emails wait in the outbox.",
-        "MAIL_FROM": "The sender of all emails, such as `Lake Club <vote@lake.example>`. Required "
-        "if `SMTP_URL` is set.",
-        "MAILS_PER_HOUR": "The maximum number of emails that the site sends in an hour, from "
-        f"{MAILS_PER_HOUR_MIN} to {MAILS_PER_HOUR_MAX:,}. The default is {MAILS_PER_HOUR}. Keep it "
-        "below your mail provider's rate limit.",
+        "MAIL_FROM": "The sender, such as `Lake Club <vote@lake.example>`. Required with "
+        "`SMTP_URL`.",
+        "MAILS_PER_HOUR": f"The site's hourly limit, from {MAILS_PER_HOUR_MIN} to "
+        f"{MAILS_PER_HOUR_MAX:,}, by default {MAILS_PER_HOUR}. Keep it below your provider's.",
     },
     "nodes": {
-        "BALLOT_QUIET_SECONDS": "After nodes join or leave, elections move to their new nodes "
-        "once there has been no further change for this many seconds. The default is "
-        f"{QUIET_SECONDS:g}.",
-        "BALLOT_REPLACE_SECONDS": "When a node has been unreachable for this many seconds, its "
-        f"copies are replaced on other nodes. The default is {REPLACE_SECONDS:g}.",
-        "BALLOT_CHECK_SECONDS": "The interval at which a node verifies the hashes of one of its "
-        f"sleeping elections. The default is {CHECK_SECONDS:g}.",
-        "BALLOT_TIMEOUT_FACTOR": "Multiplies the [timeouts](timeouts.md) of nodes, sites and "
-        "commands, for round trips above 300 ms. From 1 to 10; the default is 1.",
-        "BALLOT_JOURNAL": "`off` disables the journal, from which a node repairs its copies. "
-        "Without it, an election is lost for good if all of its copies are lost. The default is "
-        "`on`.",
+        "BALLOT_QUIET_SECONDS": "How long after the last node has joined or left the elections "
+        f"move. Default: {QUIET_SECONDS:g}.",
+        "BALLOT_REPLACE_SECONDS": "How long a node may be unreachable before its copies are "
+        f"replaced. Default: {REPLACE_SECONDS:g}.",
+        "BALLOT_CHECK_SECONDS": "How often a node verifies one of its sleeping elections. "
+        f"Default: {CHECK_SECONDS:g}.",
+        "BALLOT_TIMEOUT_FACTOR": "Multiplies the [timeouts](limits.md#timeouts), for round trips "
+        "above 300 ms. From 1 (the default) to 10.",
+        "BALLOT_JOURNAL": "`off` disables the journal, without which an election is lost for "
+        "good if all of its copies are lost.",
     },
     "standard": {
-        "TZ": "The default time zone for new votes. Without it, the machine's time zone is used.",
-        "XDG_STATE_HOME": "`ballot cluster` and `ballot demo` keep their files in the folder "
-        "`ballot` below this one, and other commands look there for a running cluster or server. "
-        "`ballot serve` keeps the working keys of secret votes there, and saves the path as "
-        "`key_dir`. The default is `~/.local/state`.",
-        "USER": "The name that commands such as `ballot open` record as their actor in the log.",
-        "DISPLAY WAYLAND_DISPLAY BROWSER": "Commands that can open a page in your browser do so "
-        "only if one of these is set.",
-        "SERVICE_RESULT": "Set by systemd when a service stops. `ballot node --save` saves the "
-        "copies only if this is `success` or is not set, because otherwise systemd is about to "
-        "restart the node.",
+        "TZ": "The time zone for new votes, by default the machine's.",
+        "XDG_STATE_HOME": "Its subfolder `ballot` holds the files of `ballot cluster` and "
+        "`ballot demo`, and the working keys of `ballot serve`. Commands look there for a "
+        "running cluster or server. Default: `~/.local/state`.",
+        "USER": "The actor that commands record in the log.",
+        "DISPLAY WAYLAND_DISPLAY BROWSER": "Commands open a browser only if one of these is set.",
+        "SERVICE_RESULT": "Set by systemd. `ballot node --save` saves nothing unless this is "
+        "`success` or unset, since the node is about to restart.",
     },
 }
 
 OTP: Final[Tables] = {
     "settings": {
-        "OTP_NODE": "The name of the [node that a command talks to](commands.md#which-node) "
-        "without `--name` or `--run-dir`.",
-        "OTP_RUNS_DIR": "The folder for the run directories of nodes, and for their saved state, "
-        "such as which children are kept stopped, and the logs of `otp run`. So choose "
-        "one on a disk. By default, run directories are in `/tmp/otp-UID`. Use the same value for "
-        "the node and for the commands.",
+        "OTP_NODE": "Says [which node](commands.md#which-node) a command acts on.",
+        "OTP_RUNS_DIR": "One folder, on a disk, for the nodes' run directories (by default in "
+        "`/tmp/otp-UID`), saved state and logs. Use the same value for the node and the "
+        "commands.",
         "OTP_KUBERNETES_ACCOUNT": "With `cluster.kubernetes`: the folder with the files `token`, "
         "`namespace` and `ca.crt`. The default is `/var/run/secrets/kubernetes.io/serviceaccount`.",
         "OTP_SCRIPT_NOTICES": "`0` hides the [notices](executor-reference.md#notices) about "
@@ -86,13 +77,11 @@ OTP: Final[Tables] = {
         "larger after every move, and 0 without `cluster`.",
         "OTP_PID": "For a [`stop_command`](fields.md#stop-a-program-with-a-command): the pid of "
         "the program to stop.",
-        "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
-        "messages such as `READY=1`, as under systemd. A restart usually keeps the address. "
-        "If the node cannot create its file, or the disk takes more than a second, it is an "
-        "abstract address, which begins with `@`.",
-        "LISTEN_FDS LISTEN_PID": "For programs with a `socket` and no `{socket}` in their "
-        "`command`: `1` and the program's pid, as in systemd's socket activation. The socket is "
-        "file descriptor 3.",
+        "NOTIFY_SOCKET": "For the probe `notify`: the socket for messages such as `READY=1`. It "
+        "may be an abstract address, which begins with `@`.",
+        "LISTEN_FDS LISTEN_PID": "For programs with a "
+        "[`socket`](fields.md#a-socket-that-the-node-holds) and no `{socket}`: `1` and the "
+        "program's pid, as under systemd.",
         "LISTEN_FDNAMES LISTEN_PIDFDID": "Never inherited by programs, because they describe the "
         "node's own sockets.",
         "HOME USER LOGNAME": "With `user`: the home folder and the name of that user.",
@@ -123,8 +112,7 @@ OTP: Final[Tables] = {
         "TERM": "`dumb` turns off coloured output and progress lines.",
         "COLORTERM TERMINFO COLUMNS LINES": "`otp exec` takes these and `TERM` from your terminal "
         "rather than from the child's environment.",
-        "PWD": "Lets `otp` keep the path of a project as you typed it, with its symbolic links. "
-        "`otp run` and `otp exec` update it when they change to another folder.",
+        "PWD": "Lets `otp` keep the path of a project as you typed it, with its symbolic links.",
         "NOTIFY_SOCKET": "Set by systemd. The node uses it to report that the tree is ready, and "
         "does not pass it on.",
         "STATE_DIRECTORY": "Set by systemd. The node keeps its saved state here, unless "

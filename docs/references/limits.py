@@ -14,12 +14,12 @@ from docs.references import markdown as md
 BALLOT: Final[Mapping[str, str]] = {
     "ballot paper": """
         questions in a vote | {ballot.office.draft.election_file:QUESTIONS_MAX}
-        candidates in a question | {ballot.election.validation:CANDIDATES_MAX}
-        candidates in a secret question | {ballot.election.validation:SECRET_CANDIDATES_MAX}
-        candidates that one ballot can mark, across all questions
-            | at least {ballot.office.ballot_size:CANDIDATES_THAT_FIT}; above that, the draft warns
-            you if a ballot would be too large
-        a title, a name or the contact details
+        candidates in a question | {ballot.election.validation:CANDIDATES_MAX}, or
+            {ballot.election.validation:SECRET_CANDIDATES_MAX} if it is secret
+        candidates that one ballot can mark
+            | at least {ballot.office.ballot_size:CANDIDATES_THAT_FIT}; the draft warns if a ballot
+            would be too large
+        a title, a name, the contact details, a credential, an actor, a precinct or an id
             | {ballot.election.validation:NAME_CHARS_MAX} characters
         the wording of a question, or the introduction to a vote
             | {ballot.election.validation:WORDING_CHARS_MAX} characters
@@ -29,54 +29,45 @@ BALLOT: Final[Mapping[str, str]] = {
         the highest score in STAR voting | {ballot.election.validation:SCORES_MAX}
     """,
     "members": """
-        members in a list that an officer uploads | {ballot.web.office.new_list:MEMBERS_MAX}
-        the size of that list | {ballot.web.base.guard:UPLOAD_BYTES_MAX bytes}; up to
-            {ballot.web.office.new_list:TABLE_BYTES_MAX bytes} if you want to choose how its columns
-            are used
-        columns in a list of members | {ballot.files.lists.people:COLUMNS_MAX}
-        cells in a list of members | {ballot.files.lists.people:CELLS_MAX}
+        members in an uploaded list | {ballot.web.office.new_list:MEMBERS_MAX}
+        the size of that list | {ballot.web.base.guard:UPLOAD_BYTES_MAX bytes}, or
+            {ballot.web.office.new_list:TABLE_BYTES_MAX bytes} to reassign its columns
+        the table in that list | {ballot.files.lists.people:COLUMNS_MAX} columns and
+            {ballot.files.lists.people:CELLS_MAX} cells
         an email address | {ballot.office.members.member_list:ADDRESS_CHARS_MAX} characters
         one member's share | {ballot.election.messages:SHARE_MAX votes} votes, with up to
             {ballot.files.sheets.decimals:DECIMALS_MAX} decimal places
         members and ballots in a secret vote
-            | at least {ballot.election.validation:SECRET_BALLOTS_MIN} of each; fewer ballots are
-            never opened, because the result could reveal who chose what
+            | at least {ballot.election.validation:SECRET_BALLOTS_MIN} of each
         [setting a ballot box aside](paper-ballots.md#fewer-than-5-ballots-in-the-box)
             | {ballot.election.small_box:HANDED_OUT_MAX} paper ballots handed out; voting must stay
             open for at least {ballot.election.small_box:REVOTE_MINUTES_MIN} more minutes
         officers of a vote | {ballot.election.officers:OFFICERS_MAX}
-        requests waiting for a second officer | {ballot.election.officers:REQUESTS_MAX} per question
         an officer's reason for a change | {ballot.election.officers:REASON_CHARS_MAX} characters
         the note on how a tie was decided | {ballot.election.counting.ties:HOW_CHARS_MAX} characters
     """,
     "files": """
-        a file of ballots for `ballot count` | {ballot.files.reading:FILE_BYTES_MAX bytes} after
-            unpacking, and {ballot.files.reading:LINE_BYTES_MAX bytes} per line
-        a file of ballots that you count in a browser
-            | {ballot.web.base.guard:UPLOAD_BYTES_MAX bytes}
+        a file of ballots | {ballot.files.reading:FILE_BYTES_MAX bytes} unpacked, and
+            {ballot.files.reading:LINE_BYTES_MAX bytes} per line;
+            {ballot.web.base.guard:UPLOAD_BYTES_MAX bytes} in a browser
         `election.json` or `result.json` in an export
             | {ballot.files.export.folder:JSON_BYTES_MAX bytes}
         distinct ballots in an export from a site | {ballot.web.results.count_job:DIFFERENT_MAX};
             use `ballot export` for more
-        the backup of a vote, when you restore it | {ballot.web.base.guard:RESTORE_BYTES_MAX bytes};
-            the [reverse proxy](sites.md) must also accept uploads of that size
+        a backup that you restore | {ballot.web.base.guard:RESTORE_BYTES_MAX bytes}
         the passphrase of a backup | at least {ballot.office.backup:PASSPHRASE_CHARS_MIN} characters
     """,
     "email": """
-        emails that a site sends per hour | {ballot.office.mail.smtp:MAILS_PER_HOUR}, unless you set
-            [`MAILS_PER_HOUR`](environment.md#email)
-        the subject of an email | {ballot.election.officers:SUBJECT_CHARS_MAX} characters
-        the text of an email | {ballot.election.officers:TEXT_CHARS_MAX} characters
+        the subject and the text of an email | {ballot.election.officers:SUBJECT_CHARS_MAX} and
+            {ballot.election.officers:TEXT_CHARS_MAX} characters
         automatic reminders | {ballot.office.draft.reminders:TIMES_MAX} per vote, up to
             {ballot.office.draft.reminders:HOURS_MAX hours} before it closes
         emails to a member who asks for their link again
             | one every {ballot.office.mail.link_again:AGAIN_MS ms}
-        emails that tell a member their ballot was replaced
+        emails about a replaced ballot
             | one every {ballot.office.background:REPLACEMENT_MAIL_INTERVAL_MS ms}
-        attempts to send an email that is temporarily rejected
-            | {ballot.office.mail.smtp:TRIES_MAX}, with pauses of up to
-            {ballot.office.mail.smtp:RETRY_MS_MAX ms}; emails held back by the provider's rate limit
-            keep waiting
+        attempts to send a temporarily rejected email | {ballot.office.mail.smtp:TRIES_MAX}, up to
+            {ballot.office.mail.smtp:RETRY_MS_MAX ms} apart
     """,
     "requests": """
         connections to a site | {ballot.web.base.server:CONNECTIONS_MAX}
@@ -84,37 +75,27 @@ BALLOT: Final[Mapping[str, str]] = {
             | {ballot.web.base.streams:READERS_MAX}
         concurrent requests to the officers' pages | {ballot.web.base.office_process:REQUESTS_MAX},
             and {ballot.web.base.office_process:VISITOR_REQUESTS_MAX} from one IP address
-        the path of a request | {ballot.web.base.guard:PATH_BYTES_MAX} bytes
-        the headers of a request | {ballot.web.base.server:HEADER_BYTES_MAX bytes}
-        the body of a request, other than an officer's upload
-            | {ballot.web.base.guard:BODY_BYTES_MAX bytes}
+        a request, other than an upload | {ballot.web.base.guard:BODY_BYTES_MAX bytes}, with
+            {ballot.web.base.server:HEADER_BYTES_MAX bytes} of headers and a path of
+            {ballot.web.base.guard:PATH_BYTES_MAX} bytes
         the time to send a request | {ballot.web.base.server:REQUEST_SECONDS_MAX seconds}, or
             {ballot.web.base.server:BODY_SECONDS_MAX seconds} for an upload that is making progress
-        a background job of a site, such as a count or an export
-            | {ballot.web.base.jobs:SECONDS_MAX seconds}, and
+        a site's job, such as a count | {ballot.web.base.jobs:SECONDS_MAX seconds}, and
             {ballot.web.base.site_node:JOB_BYTES_MAX bytes} of address space
         the value of a projection that a site publishes
             | {ballot.web.public.api_routes:FIGURE_BYTES_MAX bytes}
         one run of the command that `ballot follow` starts
             | {ballot.follow.shell_command:COMMAND_SECONDS_MAX seconds}
         one command from the Python client | {ballot.election.messages:COMMAND_BYTES_MAX bytes}
-        a credential, an actor, a precinct or a candidate's id
-            | {ballot.election.validation:NAME_CHARS_MAX} characters
     """,
     "cluster": """
-        copies of each election | {ballot.cluster.topology:COPIES} in a cluster, of which a majority
-            must be available; 1 on a single server
+        copies of each election | {ballot.cluster.topology:COPIES}, or 1 on a single server
         nodes of `ballot cluster` and `ballot demo` | {ballot.cluster.topology:EMBEDDED_MIN} to
             {ballot.cluster.topology:EMBEDDED_MAX}
         new elections | {ballot.cluster.manager:CREATIONS_PER_SECOND_MAX} per second on each node
-        requests that a node queues for one election | {ballot.cluster.manager:WAITING_MAX}
-        the log of one election | {otp.copies.store:MAP_BYTES_MAX bytes}, or the free space for
-            its copies if that is less
-        free space needed to create an election | at least {otp.copies.store:FREE_BYTES_MIN bytes}
-        free space needed for the first start of `ballot serve`
-            | at least {ballot.server.folder:FREE_BYTES_MIN bytes}
-        the name of the organisation in `ballot serve`
-            | {ballot.server.options:NAME_LETTERS_MAX} characters
+        the log of one election | {otp.copies.store:MAP_BYTES_MAX bytes}
+        free space needed | {otp.copies.store:FREE_BYTES_MIN bytes} to create an election, and
+            {ballot.server.folder:FREE_BYTES_MIN bytes} for the first `ballot serve`
     """,
     "retention": """
         members' names and codes on a site | {ballot.office.database:KEPT_AFTER_END_MS ms} after the
@@ -124,7 +105,7 @@ BALLOT: Final[Mapping[str, str]] = {
             {ballot.web.secret.opener:KEPT_SECONDS seconds} after it closes
         a single server's working key for a secret vote | until the envelopes have been opened
         an officer's session | {ballot.office.sessions:SESSION_MS ms}, or until they sign out
-        the log of an election that has moved to other nodes, in a node's journal
+        a moved election's log in the old node's journal
             | {ballot.actors.journal_file:KEEP_SECONDS seconds}
     """,
 }
@@ -134,31 +115,19 @@ OTP: Final[Mapping[str, str]] = {
             `message_max`
         a message to another node
             | {otp.core.network.transport:FRAME_BYTES_MAX bytes}, including its header
-        messages that the mailroom queues for one receiver
-            | {otp.mailroom.endpoint:QUEUE_BYTES_MAX bytes}, plus
-            {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of large messages (from
-            {otp.core.messages:LARGE_BYTES_MIN bytes} each) in shared memory. Within a node, a
-            smaller message counts with its first {otp.core.large:FULL_WEIGHT_BYTES bytes} and
-            1/{otp.core.large:WEIGHT_DIVISOR} of the rest
+        messages queued for one receiver | {otp.mailroom.endpoint:QUEUE_BYTES_MAX bytes}, plus
+            {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of long messages
         results of `otp.share` that one message passes without a copy
             | {otp.core.large:SHARED_FILES_MAX}
         numpy arrays in a cast to a key on another node, or that `otp call` prints for a local actor
             | {otp.values.round_trip:SPARE_ARRAY_BYTES_MAX bytes} per argument or result
-        a batch of a stream with `prefetch`
-            | {otp.actor.prefetch:BATCH_BYTES_MAX bytes}, plus one item
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
-        the window: casts of one process that wait at one address
-            | {otp.core.protocol.receipts:WINDOW bytes}. A cast counts with
-            {otp.core.protocol.receipts:CAST_WEIGHT} bytes, its first
-            {otp.core.protocol.receipts:FULL_BYTES bytes} and
-            1/{otp.core.protocol.receipts:DISCOUNT} of the rest
-        the casts of all senders that wait at one receiver, before further ones are dropped
-            | {otp.core.protocol.receipts:PACED_BYTES_MAX bytes}
+        the window | {otp.core.protocol.receipts:WINDOW bytes}; a long cast counts only in part
+        the casts of all senders to one receiver
+            | {otp.core.protocol.receipts:PACED_BYTES_MAX bytes}; further ones are dropped
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of long messages
         calls waiting for a reply from one server | {otp.mailroom.endpoint:CALLS_MAX}
-        stopped children whose call metrics are kept
-            | {otp.mailroom.stats.meters:UNUSED_SERIES_MAX}
         messages waiting for another node to connect
             | {otp.mailroom.network.peers:BACKLOG_BYTES_MAX bytes}
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
@@ -173,14 +142,8 @@ OTP: Final[Mapping[str, str]] = {
         registry keys of one process | {otp.node.registry:KEYS_MAX}
         connections from clients and other nodes | {otp.mailroom.network.listener:CLIENTS_MAX}
         other nodes that a node can send to | {otp.mailroom.network.other_nodes:PEERS_MAX}
-        other nodes in the metrics | {otp.telemetry.exporter:PEERS_COUNTED_MAX}
         the wait of a cast for a singleton that runs nowhere
             | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX seconds}
-        the time that a stopping node waits for the record store to hand over its singletons
-            | {otp.cluster.rule:HAND_OVER_SECONDS_MAX seconds}
-        singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
-        a record in [a Lease of Kubernetes](fields.md#the-cluster)
-            | {otp.copies.lease_document:ANNOTATIONS_BYTES_MAX bytes}
         a record in etcd | 1.5 MiB, if etcd has [the memory](several-machines.md#form-a-cluster)
     """,
     "otp durable": """
@@ -199,41 +162,21 @@ OTP: Final[Mapping[str, str]] = {
         an unpacked backup | {otp.durable.backup.archive:UNPACKED_BYTES_MAX bytes}
     """,
     "otp deploys": """
-        deploys that can be rolled back | {otp.releases.table:HISTORY_MAX}
         the state that a worker [hands over](updates.md#hand-over-state) |
             {otp.core.protocol.frames:STATE_BYTES_MAX bytes}
-        Python files in a release | {otp.releases.scan:SOURCES_MAX}, with a total of
-            {otp.releases.scan:SOURCE_BYTES_MAX bytes}
-        files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
-            | {otp.releases.scan:ENTRIES_MAX}
+        files in the [saved folders](how-it-works.md#saved-sources) of a release
+            | {otp.releases.scan:ENTRIES_MAX}, with up to {otp.releases.scan:SOURCES_MAX} Python
+            files of {otp.releases.scan:SOURCE_BYTES_MAX bytes} in all
         the time to save a release | {otp.updates.code_change:LOAD_SECONDS_MAX seconds}
-        attempts to save a release whose files keep changing | {otp.releases.save:SCANS_MAX}
         the time to import a release
-            | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX seconds}, plus each worker's
-            finite `start_timeout` or `ready` timeout that is longer, up to
-            {otp.core.imports.import_limit:EXTENSION_SECONDS_MAX seconds}; an import that is
-            killed is retried up to {otp.supervisor.releases.fork_servers:KILLS_MAX} times
-        the time for a fork server to supply a process
-            | {otp.zygote.adoption:ORDER_SECONDS_MAX seconds}
-        how long a deploy waits for a start without `ready` or `start_timeout`, or for a worker with
-            `shutdown: infinity` to finish its messages
+            | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX seconds}, plus each longer
+            `start_timeout` or `ready` timeout
+        a deploy's wait for a start or stop that has no time limit
             | {otp.updates.policy:WAIT_SECONDS_MAX seconds}
-        how long a deploy whose new code has crashed waits for a restarting group, before it is
-            undone; `otp cancel` ends the wait | {otp.updates.replace:TURN_SECONDS_MAX seconds}
-        `per_key` processes that a deploy replaces at a time
-            | {otp.updates.replace:PARALLEL_MAX}
-        warnings that one deploy reports | {otp.updates.progress:WARNINGS_MAX}
-        the trial period of a program's previous version, after a failed restart or reload
-            | {otp.updates.policy:ROLLBACK_TRIAL_SECONDS_MAX seconds}
-        paths of one program that are checked for moved links
-            | {otp.releases.moved_links:PATHS_MAX}
-        how long `otp status` looks for undeployed changes
-            | {otp.client.control.running_code:COMPARE_SECONDS_MAX seconds}; with `--strict`,
-            {otp.client.control.running_code:STRICT_SECONDS_MAX seconds}; after that, it warns
-        how long git may take to list a project's files | {otp.releases.git:GIT_SECONDS_MAX seconds}
+        the search of `otp status` for undeployed changes
+            | {otp.client.control.running_code:COMPARE_SECONDS_MAX seconds}, or
+            {otp.client.control.running_code:STRICT_SECONDS_MAX seconds} with `--strict`
         the part of a `.env` that a deploy compares | {otp.releases.inputs:READ_BYTES_MAX bytes}
-        entries in `not_restored` | {otp.updates.input_checks:NOT_RESTORED_MAX}; the note names
-            {otp.updates.input_checks:NAMES_SHOWN_MAX}
     """,
     "otp trees": """
         a YAML file | {otp.spec.yaml_nodes:FILE_BYTES_MAX bytes}
@@ -244,30 +187,17 @@ OTP: Final[Mapping[str, str]] = {
         an id or a name | {otp.core.text:ID_CHARS_MAX} characters
         an `env_file` | {otp.spec.environment:ENV_FILE_BYTES_MAX bytes}
         the absolute path of a Unix `socket` | {otp.spec.socket_address:PATH_BYTES_MAX} bytes
-        clients of `otp on-demand` at a time
-            | {otp.spec.relays:CONNECTIONS_MAX}; `--max-connections` overrides it
-        their wait for the server
-            | {otp.spec.relays:WAIT_SECONDS seconds}; `--timeout` overrides it
         the start of a tree by `otp.start` or `otp run -d`
-            | {otp.client.starting.start_limit:START_SECONDS_MAX seconds}, plus each
-            `start_timeout` or `ready` timeout that is longer; `--timeout` overrides it
+            | {otp.client.starting.start_limit:START_SECONDS_MAX seconds}, plus each longer
+            `start_timeout` or `ready` timeout
         one run of `on_give_up` | {otp.node.monitoring.alarm:SECONDS_MAX seconds}
-        one run of the command of `alerts`
-            | `every`, but between {otp.core.protocol.alert_tasks:COMMAND_SECONDS_MIN seconds} and
-            {otp.core.protocol.alert_tasks:COMMAND_SECONDS_MAX seconds}
-        problems listed in one alert | {otp.alerts.policy:LINES_MAX}
         a line of output | {otp.telemetry.logger:LINE_BYTES_MAX bytes}, or
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are
             split
         log lines that wait for a stalled disk | {otp.telemetry.log_writer:BUFFER_BYTES bytes}
-        an unfinished line | `otp logs` shows its last
-            {otp.telemetry.log_unfinished:SHOWN_BYTES_MAX bytes}; `ready` finds a match of up to
-            about {otp.telemetry.log_unfinished:MATCH_BYTES_MAX bytes} in it
         the time that `EXTEND_TIMEOUT_USEC` adds to a `ready` timeout
             | {otp.supervisor.probes:EXTENDED_SECONDS_MAX seconds}
         reports that a node keeps for `otp events` | {otp.node.control:REPORTS_MAX}
-        the stacks of one process | {otp.core.system.stack_text:TASKS_MAX} asyncio tasks, and
-            {otp.core.system.stack_text:FRAMES_MAX} frames for each thread or task
         metrics of one process | {otp.worker.gen_server:METRICS_MAX}
     """,
 }

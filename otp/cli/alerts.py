@@ -38,6 +38,6 @@ TEST_ALERT = Command(
 examples:
   otp test-alert
 
-The node itself runs the command of `alerts`, with its own user and variables, and pings the monitor
-if all is well. The exit code is 1 if either fails, or if nothing could be sent.""",
+The node runs the command of `alerts`, and pings the monitor if all is well. The exit code is 1
+if either fails, or if nothing could be sent.""",
 )

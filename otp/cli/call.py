@@ -268,10 +268,7 @@ def _timeout(text: str) -> float:
 
 
 def _call_arguments(parser: argparse.ArgumentParser) -> None:
-    path = (
-        "the server's path (pool/w1) or registered name (counter); counter@NODE for a server on "
-        "another node; via:PATH:KEY for a key"
-    )
+    path = "the server's path or name, NAME@NODE on another node, or via:PATH:KEY"
     parser.add_argument("path", metavar="PATH", help=path)
     text = (
         "a METHOD or request TYPE followed by NAME=VALUE pairs; or JSON with a `type` field; or - "
@@ -376,7 +373,7 @@ CALL = Command(
     arguments=(_call_arguments, node_arguments),
     run=_call,
     access="message",
-    json="has no effect: the reply is always printed as JSON on one line",
+    json="has no effect: the reply is always JSON",
     examples="""\
 examples:
   otp call model count text=hi          a method of an actor; a stream prints each item
@@ -389,12 +386,9 @@ examples:
   otp call counter - < request.json
   otp call counter otp.sys.GetState     any server; also Statistics, Suspend, Resume, Trace
 
-Each VALUE is JSON or plain text: n=5 is a number, and n='"5"' is a string. Any part of the reply
-that cannot be represented as JSON is printed as its repr(). Write a pydantic model as an object,
-and a numpy array as a list.
-
-exit codes: 0 success; 1 there was no reply, or the server refused the request; with --all, that
-happened for any worker or node""",
+Each VALUE is JSON or plain text: n=5 is a number, and n='"5"' is a string. Write a pydantic
+model as an object, and a numpy array as a list. Whatever JSON cannot represent is printed as its
+repr(). With --all, the command fails if any call does.""",
 )
 SHELL = Command(
     arguments=(_shell_arguments, node_arguments),

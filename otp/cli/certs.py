@@ -25,17 +25,11 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--node", action="append", metavar="NAME", help=text)
     text = f"number of days until the nodes' certificates expire (default: {DAYS})"
     parser.add_argument("--days", type=int, default=DAYS, help=text)
-    text = (
-        "also make the certificates valid for this host name or IP address (nodes themselves only "
-        "check node names)"
-    )
+    text = "also make the certificates valid for this host name or IP address"
     parser.add_argument("--host", action="append", default=[], metavar="HOST", help=text)
-    text = (
-        "also make the certificates valid for all nodes whose name begins like this, such as "
-        "'web-*'; only nodes with `discover` accept that"
-    )
+    text = "also make the certificates valid for node names like 'web-*' (needs `discover`)"
     parser.add_argument("--pattern", action="append", default=[], metavar="PREFIX*", help=text)
-    text = "extend the existing certificates of these nodes; their keys and hosts stay the same"
+    text = "extend these nodes' certificates, with the same keys and hosts"
     parser.add_argument("--renew", action="store_true", help=text)
     text = "extend ca.pem to ten years from now; existing certificates keep working"
     parser.add_argument("--renew-authority", action="store_true", help=text)

@@ -41,7 +41,7 @@ DOWN = 3
 UNCHANGED = "nothing was changed"
 _COMPARE_VERSIONS = ("status", "deploy", "upgrade")
 """These commands have their own words for a newer node."""
-PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
+PATH_HELP = "path of a child, such as pool/w1 or 'pool/*'"
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):

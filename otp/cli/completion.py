@@ -177,10 +177,7 @@ def _completion(arguments: argparse.Namespace) -> None:
 def _arguments(parser: argparse.ArgumentParser) -> None:
     text = f"the shell to print the script for: {', '.join(SCRIPTS)}"
     parser.add_argument("shell", metavar="SHELL", choices=tuple(SCRIPTS), help=text)
-    text = (
-        "print the completions for this command line instead of the script (used by "
-        "the script itself)"
-    )
+    text = "a command line to complete (used by the script itself)"
     parser.add_argument("words", metavar="WORD", nargs="*", help=text)
 
 
@@ -192,7 +189,5 @@ COMPLETION = Command(
 examples:
   otp completion fish > ~/.config/fish/completions/otp.fish
   eval "$(otp completion bash)"                                   in ~/.bashrc
-  eval "$(otp completion zsh)"                                    in ~/.zshrc, after compinit
-
-The script completes commands, options, node names, child paths and file names.""",
+  eval "$(otp completion zsh)"                                    in ~/.zshrc, after compinit""",
 )

@@ -235,8 +235,6 @@ examples:
   otp import ecosystem.config.js --env production > supervisors.yaml
   otp check supervisors.yaml
 
-Every setting that cannot be converted produces a warning on stderr and a comment above the child.
-Programs that otp cannot run are commented out. A JavaScript file is executed with Node.js.
-
-exit codes: 0 success; 1 the file cannot be converted, or `otp check` would reject the result""",
+Each setting that cannot be converted gets a warning and a comment. A JavaScript file is executed
+with Node.js. The exit code is 1 if `otp check` would reject the result.""",
 )

@@ -262,7 +262,7 @@ def _change_folder(folder: str) -> None:
 
 def _arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("path", metavar="PATH", help="path of a child, such as web, or worker/2 for a replica")
+    add("path", metavar="PATH", help="path of a child or a replica, such as worker/2")
     words = add(
         "words",
         metavar="COMMAND",
@@ -282,7 +282,7 @@ EXEC = Command(
     arguments=(_arguments, node_arguments),
     run=_exec,
     access="read",
-    json="has no effect: all output comes from COMMAND",
+    json="has no effect",
     examples="""\
 examples:
   otp exec web                    the child's own program, here in your terminal
@@ -291,12 +291,9 @@ examples:
   otp exec web -- sh -c 'psql "$DATABASE_URL"'
                                   the quotes stop your own shell from expanding the variable
 
-The tree and environment come from the running node, or else from the file and this shell. The child
-need not be running, and COMMAND is not supervised.
+The tree and environment come from the running node, or else from the file and this shell.
+Without COMMAND, the child's own program runs, with its `socket` and `stdin`, unless it is
+already running or a singleton.
 
-Without COMMAND, it prints the child's `command` and runs it, with its `socket` and `stdin` too. It
-refuses a child that is running, a singleton, and a Python worker.
-
-exit codes: the exit code of COMMAND; 126 COMMAND cannot be run; 127 COMMAND was not found. Before
-COMMAND starts: 1 failure; 2 invalid arguments or an error in the file""",
+exit codes: that of COMMAND; 126 it cannot be run; 127 it was not found; 1 or 2 otp failed first""",
 )

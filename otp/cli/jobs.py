@@ -66,9 +66,7 @@ def _dismiss(arguments: argparse.Namespace, view: JobsView, processes: list[Proc
 
 
 def _dismiss_argument(parser: argparse.ArgumentParser) -> None:
-    text = (
-        "end the warning about the failed runs of the jobs at or below PATH, without running them"
-    )
+    text = "end the warning about failed jobs at or below PATH"
     parser.add_argument("--dismiss", metavar="PATH", help=text)
 
 

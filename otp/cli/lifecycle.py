@@ -205,9 +205,7 @@ def _start_arguments(parser: argparse.ArgumentParser) -> None:
 def _restart_arguments(parser: argparse.ArgumentParser) -> None:
     rolling = "restart a supervisor's children one at a time, and stop at the first failure"
     parser.add_argument("--rolling", action="store_true", help=rolling)
-    pause = (
-        "with --rolling, how long to wait between children, such as 11s (default: their `pause`)"
-    )
+    pause = "with --rolling, the wait between children (default: their `pause`)"
     parser.add_argument(
         "--pause", metavar="TIME", type=duration, default=0.0, action=_Pause, help=pause
     )
@@ -235,12 +233,9 @@ examples:
   otp stop 'pool/w*'              all children of `pool` whose names begin with w
   otp stop --keep importer        stays stopped until `otp start importer`
 
-Without --keep, the child starts again whenever its supervisor restarts, as in Erlang/OTP.
-
-A singleton moves to another node. To stop it everywhere, stop it on every node, standbys first.
-
-Children that exceed their `shutdown` time are killed. If --timeout expires, the exit code is 1, and
-the shutdown continues.""",
+Without --keep, the child starts again whenever its supervisor restarts. A singleton moves to
+another node, so stop its standbys first to stop it everywhere. The shutdown continues after
+--timeout.""",
 )
 START = Command(
     arguments=(_start_arguments, wait_arguments, node_arguments),
@@ -252,10 +247,8 @@ examples:
   otp start migrate               a job with `ready: exit`; returns when it has finished
   otp start backup --wait         any other job; the exit code is 1 if its run fails
 
-The command returns when the child is ready, and each new program except a job has run for its
-`stable_for` (default: 1s). Otherwise, the exit code is 1, even if a supervisor keeps trying.
-
-The child starts as the node knows it. After an edit of the tree, use `otp reload`.""",
+The command fails unless the child becomes ready, and each new program except a job runs for its
+`stable_for`. Edits of the tree need `otp reload`.""",
 )
 RESTART = Command(
     arguments=(
@@ -277,22 +270,11 @@ examples:
   otp restart root                all children of the root
   otp restart counter --new-code  with the code on disk; `otp deploy` does that for all
 
-Siblings restart too if the `strategy` says so. The restart does not count towards
-`max_restarts`. Without --new-code, Python workers keep their code. A pattern only matches children
-that are running or should be. If that leaves nothing to restart, it starts those that were stopped
-without --keep and have `autostart`. With --rolling, the stopped children of a supervisor stay
-stopped. A restart does not apply an edit of the tree; `otp reload` does.
+Siblings restart too if the `strategy` says so. Edits of the tree need `otp reload`. The restart
+fails if a new program exits within its `stable_for`. With --rolling or `socket`, its previous
+version then returns. Ctrl-C cancels the restart after the current process.
 
-The restart fails if a new program exits within its `stable_for` (default: 1s). With --rolling or
-`socket`, its previous version then returns, and the remaining children are left alone.
-
-If a program has a `reload_signal`, --rolling sends that signal instead of restarting it. A signal
-cannot give a program new variables, so it still restarts if those have changed. It also restarts if
-its folder has changed, unless one of its arguments leads to the new folder through a link. The
-command quotes what the program writes to stderr after the signal. If a child's `check` fails,
-nothing is restarted or signalled.
-
-The restart continues after --timeout; see `otp wait`. Ctrl-C cancels it after the current process.
-
-exit codes: 0 success; 1 the restart failed, was cancelled or timed out""",
+With --rolling, a program that has a `reload_signal` gets that signal, and must stay up and pass
+its probe. To notice a rejected configuration, give it a `check`. The program restarts instead if
+its variables have changed, or if its folder has, unless an argument leads there through a link.""",
 )

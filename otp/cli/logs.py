@@ -458,10 +458,7 @@ def _logs_arguments(parser: argparse.ArgumentParser) -> None:
     text = "show only lines from stderr; skips files in the format `raw`"
     parser.add_argument("--stderr", action="store_true", help=text)
     parser.add_argument("-t", "--times", action="store_true", help="show a timestamp on each line")
-    text = (
-        "read from this log folder (the tree's `logs: {dir: ...}`); the node does not have "
-        "to be running"
-    )
+    text = "read from this log folder, without a node"
     parser.add_argument("--dir", metavar="DIR", help=text)
 
 
@@ -478,5 +475,5 @@ examples:
   otp logs -n 0 -f --json | jq -r .line
   otp logs --dir /var/log/shop    the log files of a node that has exited
 
-The log files of `otp run` outlast the node, so this command also works after `otp stop`.""",
+This also works after `otp stop`.""",
 )

@@ -324,18 +324,13 @@ examples:
   otp status --strict             for alerts: any warning also counts
   otp status --cluster            all nodes, and where each singleton runs
 
-The command lists each child that should be running but is not, and then exits with 3. Children that
-have finished, await their schedule or were stopped on request do not count. The code is also 3 if a
-job's last run has failed, or a durable shard lacks a writer or a copy. Running updates and warnings
-are listed too.
+The exit code is 3 if a child should be running but is not, a job's last run has failed, or a
+durable shard lacks a writer or a copy. Since copies on other nodes count, one failure would fail
+all nodes of a cluster, so use /ready on the port of `metrics` as their health check.
 
-Since a missing copy on another node counts, do not use this command as the health check of a node
-in a cluster: one failure would fail them all. Use /ready on the port of `metrics` instead.
-
-With --cluster, the exit code is 3 if a node is missing, the check fails on any node, a singleton
-runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node
-reports through the record store, so a change takes a few seconds to show. RELEASE is a hash of the
-Python sources and installed packages. Unlike the name in `otp ps`, it ignores the folder.""",
+With --cluster, it is also 3 if a node is missing, a singleton runs nowhere, or the record store
+is unreachable. A change takes a few seconds to show. Differing Python sources or packages are a
+warning.""",
 )
 PS = Command(
     arguments=(_ps_arguments, node_arguments),
@@ -358,8 +353,7 @@ examples:
   otp stack model                 all workers of a pool, or below a supervisor
   otp stack via:rooms:lobby       the process of a key
 
-The workers keep running. If one cannot answer, the command says why, shows the others, and exits
-with code 1.""",
+The workers keep running. If one cannot answer, the exit code is 1.""",
 )
 KILL = Command(
     arguments=(_kill_arguments, node_arguments),
@@ -371,7 +365,7 @@ examples:
   otp kill pool/w1 --signal TERM
   otp kill mailroom               the node also restarts its own processes
 
-The supervisor restarts the process as it would after any exit. To keep it down, use `otp stop`.""",
+The supervisor treats this like any exit. To keep the process down, use `otp stop`.""",
 )
 SIGNAL = Command(
     arguments=(_signal_arguments, node_arguments),
@@ -381,7 +375,5 @@ SIGNAL = Command(
 examples:
   otp signal web HUP              makes many servers reload their configuration
   otp signal 'pool/*' USR1        all children of `pool`
-  otp signal pool USR1            the same, including their descendants
-
-If the signal makes a process exit, its supervisor treats this like any other exit.""",
+  otp signal pool USR1            the same, including their descendants""",
 )

@@ -121,7 +121,7 @@ def _of_union(arguments: tuple[Any, ...], definitions: dict[str, Schema]) -> Sch
 SCHEMA = Command(
     arguments=(),
     run=lambda arguments: print_answer(arguments, schema(), json.dumps(schema(), indent=2)),
-    json="print the schema on one line instead of indenting it",
+    json="print the schema on one line",
     examples="""\
 examples:
   otp schema > supervisors.schema.json

@@ -373,7 +373,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--run-as", metavar="USER", help=text)
     text = "file of KEY=VALUE lines that sets the node's environment"
     parser.add_argument("--env-file", metavar="FILE", help=text)
-    text = "start the service even if the volume at this mount point is missing; can be repeated"
+    text = "start even if this volume is not mounted; can be repeated"
     parser.add_argument(
         "--optional-volume", metavar="FOLDER", action="append", default=[], help=text
     )
@@ -394,6 +394,6 @@ examples:
   otp install-service supervisors.yaml --env-file shop.env
                                                        for a file with `${NAME}`
 
-The unit runs the file with the current Python interpreter, in the current folder. Units that depend
-on it start once the whole tree is ready.""",
+The unit uses the current Python interpreter and folder. Units that depend on it wait for the
+tree.""",
 )

@@ -128,7 +128,7 @@ def _paths_argument(parser: argparse.ArgumentParser) -> None:
 
 def new_code_argument(parser: argparse.ArgumentParser) -> None:
     """Adds --new-code."""
-    text = "give the code on disk to the Python workers that this command starts"
+    text = "give the code on disk to the Python workers that start"
     parser.add_argument("--new-code", action="store_true", help=text)
     data_check_argument(parser)
 
@@ -141,10 +141,7 @@ def data_check_argument(parser: argparse.ArgumentParser) -> None:
 
 def open_timeout_argument(parser: argparse.ArgumentParser) -> None:
     """Adds a --timeout without a default limit: the node limits each step of an update."""
-    text = (
-        "stop waiting after this long, such as 90, 90s or 5m (default: wait until the "
-        "update has finished)"
-    )
+    text = "stop waiting after this long, such as 5m (default: never)"
     parser.add_argument("--timeout", metavar="TIME", type=duration, default=math.inf, help=text)
 
 
@@ -162,10 +159,8 @@ examples:
   otp wait                        until all deploys, restarts and reloads have finished
   otp wait worker                 only those that include this child
 
-An update continues even if its command has exited. If none is running, `otp wait` reports the last
-one's result. Ctrl-C stops the waiting, not the update.
-
-exit codes: 0 done, or there was no update; 1 it failed or was cancelled, or --timeout expired""",
+If no update is running, the command reports the last one's result. Ctrl-C stops the waiting, not
+the update.""",
 )
 CANCEL = Command(
     arguments=(_paths_argument, node_arguments),
@@ -176,6 +171,6 @@ examples:
   otp cancel                      all deploys, restarts and reloads that are running or queued
   otp cancel worker               only those that include this child
 
-A restart or reload still replaces the current process, so no child stays down. A deploy or rollback
-is undone. The command returns immediately; `otp wait` waits for the update to stop.""",
+A restart or reload still replaces the current process, so no child stays down. The command
+returns at once; see `otp wait`.""",
 )

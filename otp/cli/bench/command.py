@@ -191,7 +191,7 @@ def _interrupting(benchmark: Benchmark) -> Iterator[list[int]]:
 
 def _arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    text = "kill only these children and their descendants, such as web or 'pool/*' (default: all)"
+    text = "kill only these children and their descendants (default: all)"
     add("path", metavar="PATH", nargs="*", help=text)
     text = f"how many times to kill each child (default: {results.KILLS})"
     add("--kills", metavar="N", type=count, default=results.KILLS, help=text)
@@ -229,13 +229,11 @@ examples:
   otp bench shop.yaml --plot recovery.svg
   otp bench shop.yaml --yes --max 2s       in CI
 
-This command starts the tree on a separate node, and runs your real programs on their real data.
-`median` and `slowest` are the times from kill -9 until the last child is ready again. `otp's share`
-is the time until the node starts the first new process, excluding the time siblings take to stop.
+This command starts a separate node, and runs your real programs on their real data. It skips
+jobs and children that are not meant to restart. `median` and `slowest` are the times from kill
+-9 until the last child is ready again. `otp's share` is the time until the first new process
+starts, excluding the time siblings take to stop.
 
-The command pauses between kills if `max_restarts` or `backoff` requires it. It skips jobs and
-children that are not meant to restart. Ctrl-C stops the tree; a second Ctrl-C kills it immediately.
-
-exit codes: 0 every child recovered; 1 the tree did not start or is already running; 3 a child did
-not recover or was slower than --max, or a process was left behind""",
+exit codes: 1 the tree did not start or is already running; 3 a child did not recover or was
+slower than --max, or a process was left behind""",
 )

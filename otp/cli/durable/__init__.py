@@ -72,41 +72,37 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
         "--keys", action="store_true", help="print all keys of the child in sorted order"
     )
     action.add_argument("--timers", metavar="KEY", help="list the pending timers of this key")
-    text = "list deferred calls (made with self.otp.later) that are still waiting for an answer"
+    text = "list deferred calls that still wait for an answer"
     action.add_argument("--overdue", action="store_true", help=text)
-    text = "list deferred calls that have raised an exception, and are not being retried"
+    text = "list deferred calls that have failed, and are not being retried"
     action.add_argument("--failed", action="store_true", help=text)
-    text = "repeat the failed call with this id, or all failed calls of the method with this name"
+    text = "repeat this failed call, or all those of this method"
     action.add_argument("--retry", metavar="ID", help=text)
-    text = "abandon the call with this id, or all failed calls of the method with this name"
+    text = "abandon this call, or all failed calls of this method"
     action.add_argument("--drop", metavar="ID", help=text)
     text = "try a class against all states and pending calls, without changing anything"
     action.add_argument("--check", metavar="MODULE:CLASS", help=text)
     text = "accept the class that this node runs, although it does not fit the data"
     action.add_argument("--accept-class", action="store_true", help=text)
-    text = "remove these keys, with their timers and saved replies, from the files of all copies"
+    text = "remove all data of these keys from the files of all copies"
     action.add_argument("--erase", metavar="KEY", nargs="+", help=text)
     text = "accept the child's folder as it is, and create it if necessary; this deletes nothing"
     action.add_argument("--init", action="store_true", help=text)
     text = "save all durable children as of one moment, while calls continue"
     action.add_argument("--backup", metavar="FILE", help=text)
-    text = "load a file written by --backup into empty children"
+    text = "load a backup into empty children"
     action.add_argument("--restore", metavar="FILE", help=text)
     text = "export all data from these folders as JSON lines; their nodes must be stopped"
     action.add_argument("--export", metavar="DIR", nargs="+", help=text)
-    text = "load a file written by --export into an empty child; the file may be gzipped"
+    text = "load an export, which may be gzipped, into an empty child"
     action.add_argument("--import", metavar="FILE", dest="source", help=text)
-    text = (
-        "with --import, load all data but refuse calls until you repeat the import without --hold"
-    )
+    text = "with --import, refuse calls until you repeat the import without --hold"
     parser.add_argument("--hold", action="store_true", help=text)
-    text = "with --restore, leave out the data of these children, which the node no longer has"
+    text = "with --restore, leave out these children"
     parser.add_argument("--without", metavar="PATH", nargs="+", action="extend", help=text)
     text = "with --export, write to this file (default: stdout)"
     parser.add_argument("--output", metavar="FILE", help=text)
-    text = (
-        f"timeout for each reply from a shard, such as 90, 90s or 5m (default: {SHARD_SECONDS:g}s)"
-    )
+    text = f"timeout for each reply from a shard (default: {SHARD_SECONDS:g}s)"
     parser.add_argument("--timeout", metavar="TIME", type=duration, help=text)
 
 

@@ -95,11 +95,7 @@ keys:
   l  show or hide its log         S  start it again      k  kill -9 (asks first)
   /  filter by path               escape  show all       q  quit
 
-CPU is a percentage of one core. Shared memory is divided among the processes that share it. Both
-figures include a process's descendants and, during an update, the child's second process (`+pid`).
-
-A child that has been called also shows its calls per second, the unanswered calls, and the age of
-the oldest. Below 100 columns, these appear as `12/s 3 wait 40ms`.
-
-Running updates and the warnings of `otp status` are listed below the table.""",
+CPU is a percentage of one core. Shared memory is divided among its processes. Both figures
+include descendants, and the second process (`+pid`) of an update. `12/s 3 wait 40ms` means calls
+per second, unanswered calls, and the age of the oldest.""",
 )

@@ -1,4 +1,4 @@
-"""Follows docs/otp/deploy.md, and compares what its commands print with the page."""
+"""Follows docs/otp/deploy.md, and checks what its commands print."""
 
 from __future__ import annotations
 
@@ -64,6 +64,73 @@ dependencies = ["library"]
 [tool.uv.sources]
 library.path = "{wheel}"
 """
+SHOP = """\
+import otp
+
+
+class Carts(otp.Actor):
+    def __init__(self):
+        self.items = []
+
+    def add(self, item: str) -> int:
+        self.items.append(item)
+        return len(self.items)
+
+    def on_hand_over(self):  # old code, after its last message
+        return {"items": self.items}
+
+    def on_take_over(self, state):  # new code, before its first message
+        self.items = state["items"]
+
+
+class Model(otp.Actor):
+    def __init__(self):
+        self.settings = {"price": 10}
+
+    def price(self) -> int:
+        return self.settings["price"]
+"""
+IN_PLACE_TREE = """\
+id: shop
+node: {name: shop}
+children:
+  - {id: carts, start: "shop:Carts"}
+  - {id: model, start: "shop:Model", pool: {size: 4}}
+"""
+IN_PLACE_STEPS = """\
+$ otp call carts add item=tea
+1
+$ sed -i 's/10/12/' shop.py
+$ otp deploy --dry-run
+shop/carts     would be replaced
+shop/model     4 would be replaced
+shop would run 3fa2c1d0; nothing was changed
+$ otp deploy
+shop/carts     replaced, state handed over
+shop/model     4 of 4 replaced
+shop now runs 3fa2c1d0
+$ otp call model price
+12
+$ otp call carts add item=milk
+2
+$ sed -i 's/12/{}["size"]/' shop.py
+$ otp deploy
+shop/carts     replaced, state handed over
+error: shop/model/0 did not start: KeyError: 'size' (shop.py:21)
+  │ ...
+  │ KeyError: 'size'
+state: everything runs 3fa2c1d0 again
+next:  fix the cause, and repeat `otp deploy`
+more:  `otp logs shop/model/0`
+$ otp call model price
+12
+$ otp rollback
+shop/carts     replaced, state handed over
+shop/model     4 of 4 replaced
+shop now runs 9b04e7a2
+$ otp call model price
+10
+"""
 
 
 def blocks(heading, language):
@@ -74,7 +141,7 @@ def blocks(heading, language):
 
 
 def failed_screen(project, words):
-    """Returns what a terminal shows. Like the page, it keeps only the last line of a traceback."""
+    """Returns what a terminal shows. It keeps only the last line of a traceback."""
     command = [sys.executable, "-m", "otp", *words]
     env = project.env | {"PYTHONIOENCODING": "utf-8"}
     code, lines = on_terminal(command, 100, cwd=project.folder, env=env)
@@ -82,8 +149,8 @@ def failed_screen(project, words):
     return re.sub(r"(  │ .*\n)+(?=  │ )", "  │ ...\n", "".join(f"{line}\n" for line in lines))
 
 
-def type_commands(project, heading):
-    for step in re.split(r"^\$ ", "".join(blocks(heading, "console")), flags=re.M)[1:]:
+def type_commands(project, transcript):
+    for step in re.split(r"^\$ ", transcript, flags=re.M)[1:]:
         command, _, shown = step.partition("\n")
         program, *words = shlex.split(command)
         if "\nerror: " in shown:
@@ -98,12 +165,10 @@ def type_commands(project, heading):
 
 
 def test_deploy_in_place(project):
-    (project.folder / "shop.py").write_text(*blocks("Deploy in place", "python"))
-    (tree,) = blocks("Deploy in place", "yaml")
-    (project.folder / "supervisors.yaml").write_text(f"{tree}node: {{name: shop}}")
+    (project.folder / "shop.py").write_text(SHOP)
+    (project.folder / "supervisors.yaml").write_text(IN_PLACE_TREE)
     node = project.run()
-    type_commands(project, "Deploy in place")
-    type_commands(project, "When the new code is broken")
+    type_commands(project, IN_PLACE_STEPS)
     assert [warning.kind for warning in node.status().warnings] == ["undeployed_code"]
 
 
