@@ -1,6 +1,6 @@
 """The setting that lengthens all fixed timeouts of `ballot`, for a very slow network.
 
-The defaults suit round trips of up to 300 ms. docs/elections/timeouts.md lists the timeouts.
+The defaults suit round trips of up to 300 ms. docs/elections/limits.md lists the timeouts.
 """
 
 from __future__ import annotations

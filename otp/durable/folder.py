@@ -62,7 +62,7 @@ GROUP_MESSAGES = msgspec.structs.replace(
 )
 RECOVER_LEASE = (
     "stop all pods, export their folders with `otp durable --export`, and import the data with new "
-    "folders and a new Lease: see docs/otp/kubernetes-recovery.md"
+    "folders and a new Lease: see docs/otp/kubernetes.md"
 )
 
 

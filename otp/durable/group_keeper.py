@@ -81,7 +81,7 @@ API_SECONDS = 2.0
 """The first wait for the API server of Kubernetes. It can grow to 15 s, or to a longer `lease`."""
 _LEASE_IS_FULL = (
     "each node that has ever joined takes up space, so back up the data, and restore it with new "
-    "folders and a new Lease: see docs/otp/kubernetes-recovery.md"
+    "folders and a new Lease: see docs/otp/kubernetes.md"
 )
 
 

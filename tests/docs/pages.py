@@ -14,7 +14,7 @@ DOCS = ROOT / "docs"
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",
-    ROOT / "examples/shop/README.md",
+    *sorted(ROOT.glob("examples/*/README.md")),
     *sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts),
 ]
 PAGE_SECONDS_MAX = 120

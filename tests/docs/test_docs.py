@@ -342,7 +342,18 @@ def test_quoted_messages_are_in_the_source_of_ballot_verify() -> None:
 
 # ---------------------------------------------------------------- the supervisord guide
 
-GUIDE = "docs/otp/other-tools.md"
+SUPERVISORD_CONF = """
+[program:store]
+command=redis-server --port 6390
+priority=1
+
+[program:worker]
+command=python worker.py
+numprocs=2
+process_name=%(program_name)s_%(process_num)d
+environment=STORE="127.0.0.1:6390"
+stopsignal=INT
+"""
 COMMAND_SECONDS_MAX = 60
 REDIS = """#!{python}
 import signal, socket, sys
@@ -378,11 +389,9 @@ class Shell:
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[Shell]:
-    """The project of the guide, with a stand-in for redis-server, on a free port."""
+    """A project of supervisord, with a stand-in for redis-server, on a free port."""
     port = str(ports_in_a_row(1))
-    code = {block.language: block.code for block in BLOCKS if block.page == GUIDE}
-    (tmp_path / "supervisord.conf").write_text(code["ini"].replace("6390", port))
-    (tmp_path / "supervisors.yaml").write_text(code["yaml"].replace("6390", port))
+    (tmp_path / "supervisord.conf").write_text(SUPERVISORD_CONF.replace("6390", port))
     (tmp_path / "worker.py").write_text(WORKER)
     (tmp_path / "redis-server").write_text(REDIS.format(python=sys.executable))
     (tmp_path / "redis-server").chmod(0o755)
@@ -392,22 +401,8 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 
 @pytest.mark.long
-def test_otp_import_prints_the_tree_of_the_guide_but_for_its_changes(shell: Shell) -> None:
-    imported = otp.loads(shell.otp("import", "supervisord.conf"), imports=False)
-    shown = otp.loads((shell.folder / "supervisors.yaml").read_text(), imports=False)
-    store, workers = imported.children
-    assert isinstance(store, ChildSpec) and isinstance(workers, Supervisor)
-    port = store.command[-1] if store.command else ""
-    changed = msgspec.structs.replace(store, ready=Ready(tcp=f"127.0.0.1:{port}"))
-    expected = msgspec.structs.replace(
-        imported, id="shop", node=otp.NodeOptions(name="shop"), children=[changed, workers]
-    )
-    assert imported.node == otp.NodeOptions(name=imported.id)
-    assert shown == expected
-
-
-@pytest.mark.long
 def test_the_commands_of_the_guide_work(shell: Shell) -> None:
+    (shell.folder / "supervisors.yaml").write_text(shell.otp("import", "supervisord.conf"))
     assert "ok" in shell.otp("check", "supervisors.yaml")
     shell.otp("run", "-d", "supervisors.yaml")
     try:

@@ -23,8 +23,6 @@ NOT_FOR_PRODUCTION = {
 }
 """The sections whose trees need no protection. Any other tree does, and so does a new one."""
 REFERENCE = "docs/otp/fields.md"
-IMPORTED = "docs/otp/other-tools.md"
-"""Its tree is the importer's, which writes the limits of the old tool."""
 DEMO = "examples/stack/supervisors.yaml"
 
 
@@ -55,16 +53,6 @@ OFFERED = {
 }
 
 
-def unprotected(supervisor):
-    """Yields the ids of the supervisors that lack a field. Nested ones do not inherit them."""
-    is_protected = "backoff" in supervisor and supervisor.get("give_up", "").startswith("wait")
-    if supervisor.get("strategy", "one_for_one") == "one_for_one" and not is_protected:
-        yield supervisor["id"]
-    for child in supervisor["children"]:
-        if "children" in child:
-            yield from unprotected(child)
-
-
 def limited(supervisor):
     """Yields the ids of the supervisors that state a limit."""
     if supervisor.keys() & {"max_restarts", "max_seconds", "give_up"}:
@@ -76,9 +64,7 @@ def limited(supervisor):
 
 @pytest.mark.parametrize("place", OFFERED)
 def test_a_tree_for_production_keeps_retrying(place):
-    if place.startswith(IMPORTED):
-        assert [*unprotected(OFFERED[place])] == []
-    elif not OFFERED[place].get("production"):
+    if not OFFERED[place].get("production"):
         assert [*limited(OFFERED[place])] == []
 
 

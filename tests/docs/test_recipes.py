@@ -201,18 +201,15 @@ def test_a_backup_while_the_database_is_down_keeps_the_last_good_dump(machine):
     assert "first order" in back_up("failed")
 
 
-@pytest.mark.parametrize(
-    ("page", "file"), [("kubernetes.md", "shop.zip"), ("kubernetes-recovery.md", "all.zip")]
-)
-def test_a_download_that_breaks_off_keeps_the_last_good_backup(machine, page, file):
-    script = recipe(page, "kubectl exec shop-0 -- otp durable --backup")
+def test_a_download_that_breaks_off_keeps_the_last_good_backup(machine):
+    script = recipe("kubernetes.md", "kubectl exec shop-0 -- otp durable --backup")
     download = 'case "$*" in *--backup*) exit 0;; cp*) echo $DATA > $3;; *) echo $DATA;; esac'
     machine.install("kubectl", f"{download}; test $DATA = whole")
 
     machine.type(f"export DATA=whole\n{script}")
     machine.attempt(f"set +e; export DATA=half\n{script}")
 
-    assert (machine.folder / file).read_text() == "whole\n"
+    assert (machine.folder / "shop.zip").read_text() == "whole\n"
 
 
 # ---------------------------------------------------------------- containers
