@@ -18,6 +18,7 @@ from contextlib import closing
 import msgspec
 from msgspec.structs import replace
 
+from otp.cli import previous_release
 from otp.cli.command import UsageError
 from otp.cli.run import completed, file_words, node_name, tree_of
 from otp.client import start
@@ -50,9 +51,13 @@ class Order(msgspec.Struct, frozen=True):
 
 
 class Prepared(msgspec.Struct, frozen=True):
-    """The encoded `Version`, or else the `mistakes` in the tree, or a `refusal` and its remedy."""
+    """The encoded `Version`, or else the `mistakes` in the tree, or a `refusal` and its remedy.
+
+    The command prints the `warnings` before the upgrade, and the `notes` after it.
+    """
 
     version: bytes = b""
+    warnings: list[str] = []
     notes: list[str] = []
     mistakes: list[Problem] = []
     refusal: str = ""
@@ -89,6 +94,12 @@ def prepare(run_dir: str) -> Prepared:
             remedy="add `inherit_env: true` to keep them, or `inherit_env: false` if `env` and "
             "`env_file` have all that is needed; no reload is necessary",
         )
+    with closing(ControlConnection.of(run_dir)) as control:
+        obstacles = previous_release.obstacles(control, tree)
+        warnings = previous_release.surprises(control, tree)
+    if obstacles:
+        refusal = "this version would stop children that work today"
+        return Prepared(refusal=refusal, remedy="\n".join(map(str, obstacles)))
     if differs(declared, tree):
         refusal = f"{origin.source} differs from the running tree"
         return Prepared(refusal=refusal, remedy="see `otp diff`, and use `otp reload` first")
@@ -141,7 +152,7 @@ def prepare(run_dir: str) -> Prepared:
     if dies_of_timer(origin.otp_version):
         refusal = "a module sets an interval timer at its import, which would kill the programs"
         return Prepared(refusal=refusal, remedy="restart the node instead")
-    return Prepared(msgspec.msgpack.encode(version), notes)
+    return Prepared(msgspec.msgpack.encode(version), [*map(str, warnings)], notes)
 
 
 def _without_dead_end(problem: Problem) -> Problem:
