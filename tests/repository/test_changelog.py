@@ -23,3 +23,13 @@ def test_each_version_has_only_the_usual_headings():
     for version in versions:
         found = re.findall(r"^(?:#+ |\*\*)(.+)$", version, re.M)
         assert found == [heading for heading in HEADINGS if heading in found]
+
+
+def test_upgrade_steps_are_numbered_through_and_the_harmful_ones_come_first():
+    for version in CHANGELOG.split("\n## ")[1:]:
+        section = version.partition("### Upgrade steps")[2].partition("\n### ")[0]
+        steps = re.findall(r"^(\d+)\. (\*\*)?", section, re.M)
+        is_harmful = [bool(bold) for _, bold in steps]
+
+        assert [int(number) for number, _ in steps] == list(range(1, len(steps) + 1))
+        assert is_harmful == sorted(is_harmful, reverse=True)
