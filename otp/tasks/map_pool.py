@@ -3,6 +3,8 @@
 There, `results` has the objects that the methods return, and `jobs` the life of the pool.
 """
 
+from __future__ import annotations
+
 import math
 import operator
 import os

@@ -1,5 +1,7 @@
 """`otp.ProcessPoolExecutor`: the methods of the standard executor, on the engine of `pools`."""
 
+from __future__ import annotations
+
 import math
 import operator
 import os
