@@ -29,9 +29,22 @@ _PAGES: Final = {
     "ballot web": "[Start the sites](four-communities.md#4-start-the-sites) explains the settings.",
     "otp deploy": "See [its steps](updates.md#steps-of-a-deploy). Ctrl-C undoes a deploy.",
     "otp rollback": "See [Go back](deploy.md#go-back).",
+    "otp reload": "See [Restarts and reloads](updates.md#restarts-and-reloads).",
+    "otp import": "See [Import a configuration](other-tools.md#import-a-configuration).",
+    "otp install-service": "See [systemd](systemd-and-containers.md#systemd).",
+    "otp test-alert": "It exits with 1 if the [alert](production.md#alerts) fails.",
+    "otp durable": "See [Operate and back up durable actors](durable-operations.md).",
+    "otp bench": "See [Measure recovery](testing.md#measure-recovery).",
+    "otp certs": "See [Connect three nodes](several-machines.md#connect-three-nodes).",
     "otp upgrade": "See [Upgrade otp](upgrade.md#what-otp-upgrade-does).",
 }
 """The epilogs of these commands summarise another page, so their sections link to it instead."""
+_ONLY_IN_HELP: Final = {
+    *("otp cancel", "otp diff", "otp jobs", "otp kill", "otp logs", "otp schema", "otp stack"),
+    *("otp check", "otp start", "otp stop", "otp top", "otp wait"),
+}
+"""The epilogs of these commands explain their output or repeat a rule, so the page omits them."""
+_NODE_OPTIONS: Final = {"`--name NAME`", "`--run-dir DIR`"}
 
 
 def ballot_regions() -> dict[str, str]:
@@ -52,11 +65,37 @@ def otp_regions() -> dict[str, str]:
         (heading, ", ".join(f"[`{name}`](#otp-{name})" for name in group))
         for heading, group in GROUPS.items()
     ]
-    return {"list of commands": md.table(("group", "commands"), groups)} | _descriptions(commands)
+    rows = {name.removeprefix("otp "): _rows(parser) for name, _, parser in commands}
+    node_rows = {r for r in _shared_rows([c[2] for c in commands]) if r[0] in _NODE_OPTIONS}
+    json_rows = {row for each in rows.values() for row in each if row[0] == "`--json`"}
+    nodeless = [f"`{name}`" for name, each in rows.items() if not node_rows <= set(each)]
+
+    regions = _descriptions(commands, node_rows | json_rows)
+    regions["shared arguments"] += "\n" + md.paragraph(
+        f"Every command selects its node with them, except {md.one_of(nodeless, 'and')}."
+    )
+    regions["list of commands"] = md.table(("group", "commands"), groups)
+    return regions | {"json": _json_table(rows)}
 
 
-def _descriptions(commands: list[tuple[str, str, argparse.ArgumentParser]]) -> dict[str, str]:
-    """Returns the region of the shared arguments, and that of the commands."""
+def _json_table(rows: dict[str, list[tuple[str, str]]]) -> str:
+    """Returns what each command prints with --json. Commands that print the same share a row."""
+    commands: dict[str, list[str]] = {}
+    for name, each in rows.items():
+        output = dict(each)["`--json`"].removeprefix("print ").removeprefix("one JSON object: ")
+        output = output.replace("JSON object", "object").replace("a JSON array", "an array")
+        commands.setdefault(output, []).append(f"`{name}`")
+    return md.table(("command", "output"), [(", ".join(n), out) for out, n in commands.items()])
+
+
+def _descriptions(
+    commands: list[tuple[str, str, argparse.ArgumentParser]],
+    elsewhere: Collection[tuple[str, str]] = (),
+) -> dict[str, str]:
+    """Returns the region of the shared arguments, and that of the commands.
+
+    The sections of the commands omit the rows in `elsewhere`.
+    """
     parsers = [parser for _, _, parser in commands]
     shared = _shared_rows(parsers)
     counts = Counter(conflict for parser in parsers for conflict in _conflicts(parser))
@@ -64,7 +103,7 @@ def _descriptions(commands: list[tuple[str, str, argparse.ArgumentParser]]) -> d
 
     return {
         "shared arguments": md.blocks(md.table(("argument", "meaning"), shared), *conflicts),
-        "commands": md.blocks(*(_section(*command, shared, conflicts) for command in commands)),
+        "commands": md.blocks(*(_section(*c, shared, conflicts, elsewhere) for c in commands)),
     }
 
 
@@ -110,9 +149,12 @@ def _section(
     parser: argparse.ArgumentParser,
     shared_rows: Collection[tuple[str, str]],
     shared_conflicts: Collection[str],
+    elsewhere: Collection[tuple[str, str]],
 ) -> str:
-    rows = [row for row in _rows(parser) if row not in shared_rows]
-    shared = [_VALUE.sub("", row[0]) for row in _rows(parser) if row in shared_rows]
+    all_rows = [row for row in _rows(parser) if row not in elsewhere]
+    rows = [row for row in all_rows if row not in shared_rows]
+    shared = [_VALUE.sub("", row[0]) for row in all_rows if row in shared_rows]
+    epilog = "" if name in _ONLY_IN_HELP else parser.epilog or ""
     about = parser.description or summary
     usage = list(_usage(parser, _arguments(parser)))
     return md.blocks(
@@ -122,7 +164,7 @@ def _section(
         md.table(("argument", "meaning"), rows),
         f"[Shared arguments](#shared-arguments): {', '.join(shared)}." if shared else "",
         *(text for text in _conflicts(parser) if text not in shared_conflicts),
-        *_text(parser.epilog or "") if name not in _PAGES else [_PAGES[name]],
+        *_text(epilog) if name not in _PAGES else [_PAGES[name]],
     )
 
 

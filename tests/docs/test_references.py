@@ -90,6 +90,14 @@ def test_only_the_examples_of_an_epilog_are_left_out() -> None:
 # ---------------------------------------------------------------- commands
 
 
+def options_described_once(command: str, text: str) -> set[str]:
+    """The options of a command that the page describes outside the command's own section."""
+    has_json = command in first_cells(sections(text, "##").get("JSON output", ""))
+    exceptions = re.search(r"Every command selects its node with them, except ([^.]+)", text)
+    has_node = exceptions and f"`{command}`" not in exceptions[1]
+    return {*(["--json"] if has_json else []), *(["--name", "--run-dir"] if has_node else [])}
+
+
 def missing_arguments(parser: argparse.ArgumentParser, name: str, text: str) -> Iterator[str]:
     """Yields the commands below `name`, and their arguments, that the page does not describe."""
     for action in parser._actions:
@@ -102,6 +110,7 @@ def missing_arguments(parser: argparse.ArgumentParser, name: str, text: str) -> 
                 continue
             shared = "".join(re.findall(r"^\[Shared arguments\].*", section, re.MULTILINE))
             rows = first_cells(section) | {"-h", "--help", *re.findall(r"`([^`]+)`", shared)}
+            rows |= options_described_once(word, text)
             for each in command._actions:
                 names = each.option_strings or [str(each.metavar or each.dest.upper()).split()[0]]
                 if each.help != argparse.SUPPRESS:
