@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.failures`, which `make release-check` runs in full."""
+"""A sample of `python -m tests.failures`, which `make pre-release-check` runs in full."""
 
 import random
 import shutil
