@@ -22,7 +22,7 @@ from tests.support.browser import check_page, expect
 from tests.system.elections.clusters import IN_MEMORY, SECONDS_MAX
 from tests.system.server.servers import Server
 from tests.system.sites.test_readers import must
-from tests.system.sites.test_use_results import EXAMPLE, GUIDE, block
+from tests.system.sites.test_use_results import EXAMPLE, GUIDE, example
 from tests.system.visitors.pages import request
 
 VOTE = """
@@ -95,7 +95,7 @@ def test_the_program_of_the_guide_waits_after_each_error():
         IncompleteRead(b""),
         SystemExit,
     ]
-    program = block("urllib.request").replace("import time\nimport urllib.request\n", "")
+    program = example("events.py").replace("import time\nimport urllib.request\n", "")
     assert "import urllib" not in program
 
     with pytest.raises(SystemExit):
@@ -108,7 +108,7 @@ def test_the_program_of_the_guide_waits_after_each_error():
 @pytest.mark.long
 def test_the_page_of_the_guide_replaces_a_silent_stream(browser, tmp_path):
     file = tmp_path / "live.html"
-    file.write_text(EXAMPLE.sub("http://127.0.0.1", block("new EventSource")), "utf-8")
+    file.write_text(EXAMPLE.sub("http://127.0.0.1", example("live.html")), "utf-8")
     page = browser.new_page()
     page.route("**/api/**", lambda route: None)  # never answers
     page.add_init_script(
@@ -130,13 +130,13 @@ def test_the_examples_follow_a_whole_vote_through_a_restart(browser, tmp_path):
     with Server(tmp_path / "votes") as server, ExitStack() as stack:
         open_vote(server, tmp_path, "lake/board")
         site = server.url.rstrip("/")
-        command = [sys.executable, "-c", EXAMPLE.sub(site, block("urllib.request"))]
+        command = [sys.executable, "-c", EXAMPLE.sub(site, example("events.py"))]
         program = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(program.kill)
         first_line = program.stdout.readline()
 
         file = tmp_path / "live.html"
-        file.write_text(EXAMPLE.sub(site, block("new EventSource")), "utf-8")
+        file.write_text(EXAMPLE.sub(site, example("live.html")), "utf-8")
         page = browser.new_page()
         page.goto(file.as_uri())
         items = page.get_by_role("listitem")

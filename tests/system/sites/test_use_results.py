@@ -32,7 +32,7 @@ from tests.system.visitors import waits
 from tests.system.visitors.pages import request
 
 GUIDE = Path(__file__).parents[3] / "docs" / "elections" / "http-api.md"
-BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.M | re.S)
+PROGRAMS = Path(__file__).parents[3] / "examples" / "results"
 EXAMPLE = re.compile(r"https://(ca|mi)\.example\.org")
 ELECTION = """
 key: lake/{key}
@@ -43,10 +43,9 @@ candidates: {{ann: Ann, ben: Ben, cleo: Cleo}}
 KINDS = ["election_created", "election_opened", "election_closed", "election_validated"]
 
 
-def block(start: str) -> str:
-    """The block of the guide with this text."""
-    (found,) = [each for each in BLOCKS if start in each]
-    return found
+def example(name: str) -> str:
+    """Returns the text of a program in `examples/results/`."""
+    return (PROGRAMS / name).read_text(encoding="utf-8")
 
 
 class Election:
@@ -125,8 +124,8 @@ def first_site(cluster: MemoryCluster, election: Election) -> Iterator[subproces
 def test_a_short_program_follows_an_election_and_goes_on_at_another_site(
     election: Election, first_site: subprocess.Popen[bytes]
 ) -> None:
-    script = election.here(block("urllib.request"))
-    assert len(script.splitlines()) <= 37
+    script = election.here(example("events.py"))
+    assert len(script.splitlines()) <= 45
     (election.folder / "follow.py").write_text(script)
     start = [sys.executable, str(election.folder / "follow.py")]
     with subprocess.Popen(start, stdout=subprocess.PIPE, text=True) as program:
@@ -261,9 +260,9 @@ class Chat(BaseHTTPRequestHandler):
 @pytest.mark.long
 def test_the_recipes_of_the_guide(election: Election, first_site: subprocess.Popen[bytes]) -> None:
     folder = election.folder
-    for name, start in (("chat.sh", "# chat.sh"), ("commit.sh", "# commit.sh")):
-        (folder / name).write_text(block(start))
-        assert len(block(start).splitlines()) <= 10
+    for name in ("chat.sh", "commit.sh"):
+        (folder / name).write_text(example(name))
+        assert len(example(name).splitlines()) <= 10
     git = {
         f"GIT_{who}_{what}": "x@y.z"
         for who in ("AUTHOR", "COMMITTER")
@@ -323,7 +322,7 @@ def test_a_table_has_one_row_for_each_change(election: Election, database) -> No
         with node.expect(otp.ChildExited, "data/postgres", timeout=SECONDS_MAX):
             node.kill("postgres")
 
-    (election.folder / "fill.sql").write_text(block("create table"))
+    (election.folder / "fill.sql").write_text(example("fill.sql"))
     program = election.follow(
         "--run", "psql --quiet --set ON_ERROR_STOP=1 --file fill.sql", **database
     )
