@@ -201,7 +201,7 @@ class Elections:
 
         The client retries while a node or the writer is unavailable, and raises `CommandTimeout` if
         there is still no reply after `timeout` seconds. Concurrent commands for the same election
-        are sent together. If a node is too old for the command, it is refused as `older_version`.
+        are sent together.
 
         A new election gets the rules of its method, except those that you have set. If its count
         would ignore one of your rules, it is refused as `bad_definition`.

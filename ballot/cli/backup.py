@@ -21,8 +21,7 @@ HELP = """examples:
   ballot serve --dir ~/new --restore votes.backup      restore a backup
 
 Keep the backup on another computer, and keep the passphrase somewhere else. Anyone who has both can
-vote in every member's name. After a restore, an officer must open their link before a secret vote
-can be counted."""
+vote in every member's name."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

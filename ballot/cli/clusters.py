@@ -19,13 +19,10 @@ from ballot.cluster.embedded import Cluster, running_clusters
 from ballot.cluster.node import CONFIG, ClusterError
 from ballot.cluster.topology import EMBEDDED_MAX, EMBEDDED_MIN
 from ballot.demo.demo import KILLS, DemoOptions, run_demo
-from ballot.election.counting.tally import METHODS
 from ballot.files.export.folder import SAMPLE
 from otp.core.system.extras import install_command
 
-DEMO = """Run an election on eight nodes on this machine. Many clients cast ballots while some
-processes are killed with kill -9. The demo then counts the ballots and checks that none were
-lost."""
+DEMO = """Run an election on this machine, while some of its processes are killed with kill -9."""
 
 DEMO_EXAMPLES = """examples:
   ballot demo --play                       kill nodes yourself, on a map in your browser
@@ -42,8 +39,7 @@ CLUSTER_EXAMPLES = """examples:
   ballot cluster --temporary               delete the elections when it stops
   ballot cluster --nodes 32 --base-port 9000
   ballot cluster --public-url 'https://{community}.example.org'     behind a reverse proxy
-
-While the cluster is running, use commands such as `ballot create` in another terminal."""
+  ballot create election.yaml              in another terminal, while the cluster runs"""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
@@ -84,8 +80,8 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 def _add_demo_options(demo: argparse.ArgumentParser) -> None:
     add = demo.add_argument
     text = (
-        "a folder containing election.json, ballots.jsonl[.gz] and optionally result.json; "
-        f"supported methods: {', '.join(METHODS)} (default: a sample with 6,400 ballots)"
+        "a folder containing election.json, ballots.jsonl[.gz] and optionally result.json "
+        "(default: a sample with 6,400 ballots)"
     )
     add("--election", type=Path, default=SAMPLE, metavar="DIR", help=text)
     text = "number of concurrent clients (default: 64)"
@@ -109,9 +105,8 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
     text = f"number of nodes, {EMBEDDED_MIN} to {EMBEDDED_MAX} (default: {EMBEDDED_MIN})"
     add("--nodes", type=positive_number, default=EMBEDDED_MIN, metavar="N", help=text)
     text = (
-        "the first port to use on 127.0.0.1; the cluster needs one for each node and one for its "
-        f"host process (default: $BALLOT_BASE_PORT if set; otherwise {port}, or the next free "
-        "ports for a demo or a temporary cluster)"
+        "the first port on 127.0.0.1, followed by one for each node (default: $BALLOT_BASE_PORT or "
+        f"{port}; without that variable, a temporary run moves to free ports)"
     )
     default = os.environ.get("BALLOT_BASE_PORT", str(port))
     add("--base-port", type=_port, action=_FixedPort, default=default, metavar="PORT", help=text)

@@ -105,12 +105,10 @@ KEY_HELP = "the key of the election, such as lake/board"
 CLEARS_LINKS = """Once a vote with personal links is final or void, its codes and links are removed
 from the links file. Together with the server's data, they would show how each member voted."""
 
-VOID_HELP = f"""An election without personal links must be closed first. It can then be repeated
+VOID_HELP = """An election without personal links must be closed first. It can then be repeated
 with `ballot open KEY`, which starts again without the old ballots. A vote with personal links can
 also be declared void before it closes, but it cannot be reopened: create a new one with a different
-key.
-
-{CLEARS_LINKS}"""
+key. As with `ballot certify`, its codes are removed from the links file."""
 
 EXTEND_HELP = """example:
   ballot extend lake/board '2027-02-02 18:00'"""

@@ -86,7 +86,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     more.add_argument("key", metavar="KEY", help=KEY_HELP)
     about = (
         'the voters to add: one credential per line, a table with a "code" column, or a list of '
-        "members if the vote uses personal links"
+        "members"
     )
     more.add_argument("file", type=Path, metavar="FILE", help=about)
     connects(remove, _remove_voters, REMOVE_HELP)

@@ -41,10 +41,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     connects(parser, _officer, HELP)
     parser.add_argument("name", metavar="NAME", help="the officer's name")
     parser.add_argument("--remove", action="store_true", help="revoke this officer's access")
-    about = (
-        "the email address for notifying this officer of requests; officers can also enter it on "
-        "their own page"
-    )
+    about = "the address for emails about requests, which officers can also enter themselves"
     parser.add_argument("--email", metavar="ADDRESS", help=about)
     about = "the officer's community (default: the node's community)"
     parser.add_argument("--community", metavar="NAME", help=about)

@@ -50,10 +50,7 @@ HELP = """Without --yes, the command only shows the surviving logs and what may 
 --all skips elections that will resume automatically, or when an unreachable node comes back.
 
 Use --records after the record store has been lost or restored, or a single server has joined a
-cluster. Start all remaining nodes first. It loses no ballots, but can take several minutes.
-
-A recovery can also lose the most recent removals of members. Run `ballot remove-voters KEY` to
-reapply them."""
+cluster. Start all remaining nodes first. It loses no ballots, but can take several minutes."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:

@@ -36,9 +36,9 @@ EXAMPLES = """examples:
   ballot backup votes.backup
   ballot serve --dir ~/new --restore votes.backup
 
-Use a reverse proxy such as Caddy to make the site public over HTTPS. The email settings are in
-DIR/mail.env. The keys of secret votes are outside DIR, in ~/.local/state/ballot/keys: to move a
-server, move both folders. SIGTERM or Ctrl-C shuts the server down gracefully."""
+The email settings are in DIR/mail.env. The keys of secret votes are outside DIR, in
+~/.local/state/ballot/keys: to move a server, move both folders. SIGTERM or Ctrl-C shuts the server
+down gracefully."""
 
 
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
@@ -47,7 +47,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     parser.epilog = EXAMPLES
     add = parser.add_argument
     add("--dir", type=Path, required=True, help="the folder on disk that stores all votes")
-    about = "the site's public address, such as https://vote.club.example (required the first time)"
+    about = "the site's public address, behind a reverse proxy (required the first time)"
     add("--url", help=about)
     add("--name", help="the club's name, shown on pages and in emails (required the first time)")
     about = (

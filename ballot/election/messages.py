@@ -74,10 +74,9 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """
 
     overvote: Overvote | None = None
-    """How to treat an overvote. On a ranked ballot, this means several candidates at one rank:
-    `skip` ignores that rank, and `exhaust` ignores it and all later ranks. On other ballots, it
-    means too many choices, and the only value is `not-counted`. For ranked methods, the default is
-    `skip`."""
+    """How to treat several candidates at one rank: `skip` (the default) ignores that rank, and
+    `exhaust` also ignores all later ranks. On other ballots, an overvote means too many choices,
+    and the only value is `not-counted`."""
     max_skipped_ranks: int | None = None
     """Ranked ballots: how many consecutive ranks may be empty. After a longer gap, the rest of the
     ballot is ignored. By default, any number of empty ranks is skipped."""
@@ -97,7 +96,7 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How to break a tie. `lot` draws lots. `most-recent-difference-then-lot` (IRV and STV) first
     looks for the latest round in which the tied candidates had different totals. `officers` leaves
     the decision to the officers; it is only available for plurality, approval and motions in votes
-    that are prepared in a browser. The default depends on the method."""
+    that are prepared in a browser."""
     winner: Literal["most-votes", "most-approvals"] | None = None
     """Plurality and approval: records how the winner is determined. It does not affect the
     count."""
@@ -140,7 +139,7 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Schulze: the ratio by which a candidate must defeat `default_option`, such as `3:1`."""
     threshold: str | UnsetType = UNSET
     """Motion: the minimum proportion of yes votes among the yes and no votes, such as `2/3` or
-    `60%`. A motion always needs more yes votes than no votes as well."""
+    `60%`. Yes must also exceed no."""
     max_score: int | UnsetType = UNSET
     """STAR: the highest score that a voter can give. The default is 5."""
     finalist_ties: Literal["match-ups"] | UnsetType = UNSET
@@ -263,7 +262,7 @@ class Holder(msgspec.Struct, frozen=True):
 class Definition(msgspec.Struct, frozen=True):
     """Everything that is fixed when an election is sealed.
 
-    The fields from `about` to `paper_totals` require a roll with codes.
+    A schedule, any `about`, and the features of a vote on a site require a roll with codes.
     """
 
     title: str

@@ -1,6 +1,6 @@
 """Describes the Python client, from signatures and docstrings.
 
-Every name that is listed here becomes public for ever: see docs/stability.md.
+Every name that is listed here becomes public: see docs/stability.md.
 """
 
 from __future__ import annotations
@@ -66,6 +66,12 @@ PRIVATE_FIELDS: Final[dict[type, tuple[str, ...]]] = {
     projections.Figures: ("missing_codes", "candidates", "slips", "slips_counted", "tie_decisions"),
 }
 """Fields that only the sites and the `ballot` command use."""
+AS_IN_ELECTION_FILE: Final[dict[type, tuple[str, ...]]] = {
+    m.Definition: ("title", "about", "time_zone"),
+    m.Contest: ("method", "candidates", "rules", "seats"),
+    m.Candidate: ("id", "name", "none_of_the_above", "about"),
+}
+"""Fields that the page on the election file explains, so that only the signature shows them."""
 
 
 def regions() -> dict[str, str]:
@@ -90,7 +96,7 @@ def regions() -> dict[str, str]:
         "projections": md.blocks(
             "### Projection",
             source.prose(source.docstring(projections.Projection)),
-            md.table(("class attribute", "meaning"), [("`public`", md.escape(public))]),
+            _item("public", public),
             _function(projections.Projection.value),
             _struct(projections.Figures, is_constructed=False),
         ),
@@ -134,34 +140,50 @@ def _struct(
         f"### {struct.__name__}",
         md.fenced("text", _constructor(struct)) if has_positions else "",
         source.prose(source.docstring(struct)),
-        _fields(struct, omit, has_defaults=is_constructed),
+        _meanings(struct) if has_positions else _fields(struct, omit, has_defaults=is_constructed),
     )
 
 
 def _constructor(struct: type[msgspec.Struct]) -> str:
     """Shows the order of the arguments. Those after a private one must be passed by keyword."""
+    public = {field.name: field for field in _public_fields(struct)}
     words = list[str]()
-    for field in msgspec.structs.fields(struct):
-        if field.name not in PRIVATE_FIELDS.get(struct, ()):
-            words.append(field.name if field.required else f"{field.name}=...")
+    for name in struct.__struct_fields__:
+        if name in public:
+            words.append(_declaration(public[name]))
         elif "*" not in words:
             words.append("*")
     return _call(struct.__name__, words)
 
 
+def _public_fields(struct: type[msgspec.Struct], omit: tuple[str, ...] = ()) -> list[source.Field]:
+    return source.fields(struct, (*omit, *PRIVATE_FIELDS.get(struct, ())))
+
+
+def _meanings(struct: type[msgspec.Struct]) -> str:
+    """Explains the fields in a signature, unless their type has a section of its own."""
+    fields = _public_fields(struct, AS_IN_ELECTION_FILE.get(struct, ()))
+    return "\n".join(_item(f.name, f.meaning) for f in fields if f.type not in VALUES)
+
+
 def _fields(
     struct: type[msgspec.Struct], omit: tuple[str, ...] = (), *, has_defaults: bool = True
 ) -> str:
-    rows = [
-        (
-            f"`{field.name}`",
-            f"`{_type(field.type)}`",
-            *([_default(field.default)] if has_defaults else []),
-            md.escape(field.meaning),
-        )
-        for field in source.fields(struct, (*omit, *PRIVATE_FIELDS.get(struct, ())))
-    ]
-    return md.table(("field", "type", *(["default"] if has_defaults else []), "meaning"), rows)
+    return "\n".join(
+        _item(_declaration(field, has_default=has_defaults), field.meaning)
+        for field in _public_fields(struct, omit)
+    )
+
+
+def _declaration(field: source.Field, *, has_default: bool = True) -> str:
+    text = f"{field.name}: {_type(field.type)}"
+    if not has_default or field.default is msgspec.NODEFAULT:
+        return text
+    return f"{text} = {'UNSET' if field.default is msgspec.UNSET else _value(field.default)}"
+
+
+def _item(code: str, meaning: str) -> str:
+    return "- " + md.paragraph(f"`{code}`: {meaning}").replace("\n", "\n  ")
 
 
 def _event(event: type[m.ElectionEvent]) -> tuple[str, ...]:
@@ -189,12 +211,6 @@ def _type(kind: Any) -> str:
     if origin is not None:
         return f"{origin.__name__}[{', '.join(map(_type, parts))}]"
     return {...: "...", types.NoneType: "None"}.get(kind) or str(kind.__name__)
-
-
-def _default(value: object) -> str:
-    if value is msgspec.NODEFAULT:
-        return "required"
-    return "not set" if value is msgspec.UNSET else f"`{_value(value)}`"
 
 
 def _value(value: object) -> str:

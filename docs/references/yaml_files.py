@@ -13,7 +13,7 @@ import otp
 from ballot.cluster.node import NodeFile, SiteOptions
 from ballot.cluster.records import EtcdOptions
 from ballot.election.messages import Rules
-from ballot.election.validation import KIND_OF_METHOD, ONE_SEAT, PRESCRIBED_RULES
+from ballot.election.validation import PRESCRIBED_RULES
 from ballot.office.draft import election_file
 from docs.references import markdown as md
 from docs.references import source
@@ -32,12 +32,6 @@ _AUTOMATIC_RULES: Final = frozenset(
 )
 """Nobody needs to set these rules, so the page lists only their values."""
 _SIMPLE: Final = {str: "string", int: "integer", float: "number", bool: "`true` or `false`"}
-_BALLOTS: Final = {
-    "r": "rank the candidates",
-    "a": "select every candidate they approve of",
-    "v": "choose from the candidates",
-    "s": "give each candidate a score",
-}
 
 
 def election_regions() -> dict[str, str]:
@@ -46,23 +40,16 @@ def election_regions() -> dict[str, str]:
     rules = list(source.fields(Rules))
     automatic = [(f"`{f.name}`", _type(f.type)) for f in rules if f.name in _AUTOMATIC_RULES]
     methods = [
-        (
-            f"`{method}`",
-            _BALLOTS[kind],
-            "one" if method in ONE_SEAT else "one or more",
-            ", ".join(
-                f"`{rule}: {_yaml(value)}`"
-                for rule, value in PRESCRIBED_RULES.get(method, {}).items()
-            ),
-        )
-        for method, kind in KIND_OF_METHOD.items()
+        (f"`{method}`", ", ".join(f"`{rule}: {_yaml(value)}`" for rule, value in own.items()))
+        for method, own in PRESCRIBED_RULES.items()
+        if own
     ]
     return {
         "file with people": _table(source.fields(election_file.PaperFile)),
         "file with credentials": _table(source.fields(election_file.ElectionFile, omit=question)),
         "question": _table(source.fields(election_file.PaperQuestion)),
         "candidate": _table(source.fields(election_file.Person)),
-        "methods": md.table(("method", "what voters do", "seats", "defaults that differ"), methods),
+        "methods": md.table(("method", "defaults that differ"), methods),
         "rules": _table(f for f in rules if f.name not in _AUTOMATIC_RULES),
         "automatic rules": md.table(("field", "type"), automatic),
     }

@@ -194,9 +194,7 @@ class ElectionFile(FileQuestion, kw_only=True):
     """The file for an election in which voters use credentials."""
 
     key: str
-    """Identifies the election in commands and URLs, in the form FACILITY/ID, such as `lake/site`.
-    Each part has up to 64 ASCII letters, digits, dots, underscores and hyphens, and starts with a
-    letter or digit."""
+    """Identifies the election, in the same form as the key of a vote with personal links."""
     voters: str | None = None
     """The path of a list of credentials, relative to the election file. The list is either a text
     file with one credential per line, in which lines that start with `#` are comments, or a CSV
