@@ -23,6 +23,7 @@ from ballot.office.backup import note_server_backup, passphrase_problem
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError
 from ballot.server.backup_file import BEGINNING, BackupHead, read_lock, read_parts, write_parts
+from ballot.server.backup_progress import SecretVotes
 from ballot.server.backup_source import parts_of
 from ballot.server.backup_target import Restored, build
 from ballot.server.folder import check_place
@@ -92,18 +93,25 @@ def back_up(config: Path, file: Path) -> int:
     _check_server(node)
     target = Path(os.path.realpath(file))
     new = target.with_name(f".{target.name}.new")
+    secret_votes = SecretVotes()
     try:
         _check_replaceable(target)
         with _locked(new) as lock, replacing(target, temporary=str(new), descriptor=lock) as out:
             passphrase = ask_passphrase(is_new=True)
             at = now_ms()
-            write_parts(out, passphrase, parts_of(config, node, at))
+            write_parts(out, passphrase, secret_votes.watch(parts_of(config, node, at)))
     except OSError as error:
         where = file if error.filename in (None, str(new)) else error.filename
         remedy = "free some space" if _is_full(error) else "check the path and its permissions"
         raise ClusterError(f"{where}: {error.strerror}; no backup was made: {remedy}") from None
     with suppress(OSError):  # the disk of the server may be full: the backup is made
         note_server_backup(Path(node.disk_dir), at)
+    for key in secret_votes.without_lock():
+        print(
+            f"ballot: this backup cannot rescue the secret vote {key}, since its key is not locked "
+            "for any officer yet; let an officer open their link, and then make a new backup",
+            file=sys.stderr,
+        )
     return at
 
 

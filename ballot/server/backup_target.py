@@ -17,11 +17,10 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from ballot.actors.ledger import UnknownEvent, decode_all
+from ballot.actors.ledger import UnknownEvent
 from ballot.cluster.node import SERVER_FILE, ClusterError, NodeFile, load_node
 from ballot.cluster.records import open_election_records
 from ballot.election import messages as m
-from ballot.election.projections import Summary
 from ballot.election.state import FINISHED, Status
 from ballot.office.backup import note_server_backup
 from ballot.office.database import OfficeStore, StoredVote
@@ -35,6 +34,7 @@ from ballot.server.backup_file import (
     Part,
     RecordStore,
 )
+from ballot.server.backup_progress import Progress, decode_entry
 from ballot.server.backup_source import log_folder, officers_file, small_files
 from ballot.server.options import PLACES
 from otp.copies.copy_requests import Changes
@@ -47,8 +47,6 @@ from otp.replication.messages import RECOVERY_EPOCHS, Entry, Record, batch, entr
 OWNER: Final = "ballot serve --restore"
 STILL_TRUE: Final = frozenset({"invitation", "new link", "link", "proxy", "new time", "candidates"})
 """Mails that do no harm if they come twice, and without which a member may lack something."""
-
-_decode_entry = msgspec.msgpack.Decoder(Entry).decode
 
 
 class Restored(msgspec.Struct, frozen=True):
@@ -65,33 +63,12 @@ class Restored(msgspec.Struct, frozen=True):
     lost: tuple[str, ...]
 
 
-class _Progress:
-    """How far an election has come in its log."""
-
-    def __init__(self) -> None:
-        self._summary, self._has_keys = Summary(), False
-
-    def add(self, entry: Entry) -> None:
-        for _, event in decode_all(entry):
-            self._has_keys |= isinstance(event, m.KeyMade)
-            if handle := getattr(self._summary, event.kind, None):
-                handle(event)
-
-    @property
-    def status(self) -> Status:
-        return self._summary.value().status
-
-    @property
-    def is_unopened(self) -> bool:
-        return self._has_keys and self.status in ("sealed", "open", "opening")
-
-
 def build(folder: Path, parts: Iterator[Part], now: int) -> Restored:
     """Fills an empty folder. Syncs nothing. Raises what the parts and the stores raise."""
     head = next(parts)
     assert isinstance(head, BackupHead)
     node = _write_small_files(folder, head)
-    logs: dict[str, _Progress] = {}
+    logs: dict[str, Progress] = {}
     os.close(os.open(officers_file(node), os.O_WRONLY | os.O_CREAT, 0o600))
     with ExitStack() as stack:
         office = stack.enter_context(closing(sqlite3.connect(officers_file(node))))
@@ -99,7 +76,7 @@ def build(folder: Path, parts: Iterator[Part], now: int) -> Restored:
         for part in parts:
             match part:
                 case Entries(key, entries):
-                    _append(node, key, entries, logs.setdefault(key, _Progress()))
+                    _append(node, key, entries, logs.setdefault(key, Progress()))
                 case RecordStore(known):
                     _write_records(node, known, logs, head.at, now)
                 case OfficeTables(number, statements):
@@ -145,8 +122,8 @@ def _open(node: NodeFile, key: str) -> closing[Store]:
     return closing(Store(log_folder(node, key), key=key, error_messages=ERROR_MESSAGES))
 
 
-def _append(node: NodeFile, key: str, encoded: list[bytes], log: _Progress) -> None:
-    entries = tuple(map(_decode_entry, encoded))
+def _append(node: NodeFile, key: str, encoded: list[bytes], log: Progress) -> None:
+    entries = tuple(map(decode_entry, encoded))
     try:
         for entry in entries:
             log.add(entry)
@@ -161,7 +138,7 @@ def _append(node: NodeFile, key: str, encoded: list[bytes], log: _Progress) -> N
 
 
 def _write_records(
-    node: NodeFile, known: Changes, logs: Mapping[str, _Progress], at: int, now: int
+    node: NodeFile, known: Changes, logs: Mapping[str, Progress], at: int, now: int
 ) -> None:
     with closing(open_election_records(node.records_file or "")) as records:
         if known.members is not None:
@@ -206,7 +183,7 @@ def _complete_log(
 def _mend_vote(
     store: OfficeStore,
     vote: StoredVote,
-    unfinished: Mapping[str, _Progress],
+    unfinished: Mapping[str, Progress],
     now: int,
     *,
     is_lost: bool,

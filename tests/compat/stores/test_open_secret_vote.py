@@ -2,6 +2,7 @@
 
 import csv
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,7 +27,7 @@ def test_it_keeps_its_key_in_the_folder_and_later_backups_rescue_it(tmp_path):
     def ballot(*words, **environ):
         command = [sys.executable, "-P", "-m", "ballot", *words, "--dir", server.run_dir]
         options = {"input": PHRASE, "text": True, "env": os.environ | environ}
-        return subprocess.check_output(command, **options)
+        return subprocess.check_output(command, stderr=subprocess.STDOUT, **options)
 
     def finish(server, officer):
         act(officer, path, "close")
@@ -36,7 +37,7 @@ def test_it_keeps_its_key_in_the_folder_and_later_backups_rescue_it(tmp_path):
     code = code_of(VERSION_0_9_0, tmp_path)
     earlier = {"PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
     with Server(tmp_path / "votes", **earlier) as server:
-        link = ballot("officer", "Ann", **earlier).split()[-1]
+        link = re.findall(r"http\S+", ballot("officer", "Ann", **earlier))[-1]
         ann = Browser(server, CODE, link)
         path = ann.new_vote("Roof", contact="board@x.example", secret="1")
         ann.send(f"{path}/members", {"revision": "1"}, file=MEMBERS)
@@ -52,9 +53,11 @@ def test_it_keeps_its_key_in_the_folder_and_later_backups_rescue_it(tmp_path):
 
         shutil.rmtree(code)  # the upgrade: Python now finds this version
         server.start()
+        warning = f"cannot rescue the secret vote {key}"
+        assert warning in ballot("backup", tmp_path / "votes.backup")
         waits.answered(lambda: ann.send(path))  # her browser is still signed in
         SecretVote.of_officers(server, key, codes=codes[3:]).cast([[1, 0, 0]])
-        ballot("backup", tmp_path / "votes.backup")
+        assert warning not in ballot("backup", tmp_path / "votes.backup")
         _, new = secret(server, ann, "Garden")
         with closing(KeyFile(keys_file(server.run_dir, CODE))) as old_file:
             assert (old_file.has_key(key), old_file.has_key(new)) == (True, False)
