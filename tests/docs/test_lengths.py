@@ -12,7 +12,7 @@ GUIDES_MAX = 45
 HELP_TARGETS_MAX = 15
 WORDS_MAX = {
     "the manual": (r"docs/([^/]+|(otp|elections)/.+)", 100_000),
-    "all docs": (r"docs/.+|examples/shop/README\.md", 120_000),
+    "all docs": (r"docs/.+|examples/.+", 120_000),
     "the README": (r"README\.md", 1_000),
     "run-your-programs": (r"docs/otp/run-your-programs\.md", 2_000),
     "one-server": (r"docs/elections/one-server\.md", 800),

@@ -19,7 +19,6 @@ NO_HISTORY = re.compile(r"^__version__ = .*|libyaml [\d.]+")
 
 READERS = {
     "ballot/cli/members.py": "links files, which do not record their column",
-    "ballot/cli/verify.py": "exports that sign only the result",
     "ballot/cluster/node.py": "copies in /dev/shm",
     "otp/copies/scrubber.py": "folders with the marker `scrubbed`",
     "otp/durable/single_keeper.py": "data folders without an id",
