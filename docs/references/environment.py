@@ -23,7 +23,8 @@ BALLOT: Final[Tables] = {
         "are tried.",
     },
     "email": {
-        "SMTP_URL": "The mail server: `smtp://user:password@host:587` for STARTTLS, or "
+        "SMTP_URL": "The mail server: `smtp://127.0.0.1:25` for one on this machine, "
+        "`smtp://user:password@host:587` for STARTTLS, or "
         "`smtps://user:password@host` for TLS on port 465. Percent-encode special characters in "
         "the password, such as `%40` for `@`. Without this variable, emails wait in the outbox.",
         "MAIL_FROM": "The sender, such as `Lake Club <vote@lake.example>`. Required with "
