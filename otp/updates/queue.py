@@ -406,8 +406,13 @@ class UpdateQueue:
                 continue
             earlier = self._current[: self._current.index(update)]
             if not any(_conflict(update, other) for other in earlier):
-                self._outdated |= {other for other in self._ended if self._follows(update, other)}
+                self._outdate_earlier(update, also_failures=False)
                 update.begin()
+
+    def _outdate_earlier(self, update: Update, *, also_failures: bool) -> None:
+        for other in self._ended:
+            if self._follows(update, other) and (also_failures or other.info.state != "failed"):
+                self._outdated.add(other)
 
     def _follows(self, update: Update, earlier: Update) -> bool:
         """Whether an update takes the place of one that has ended."""
@@ -429,6 +434,9 @@ class UpdateQueue:
             return
         update.progress.info = replace(update.info, ended=time.time(), is_reload=_is_reload(update))
         self._current.remove(update)
+        # No sooner: an alert would say that all is well while another attempt is still running.
+        if update.info.state in ("done", "failed"):
+            self._outdate_earlier(update, also_failures=True)
         if len(self._ended) == UPDATES_MAX:  # failures are warnings, so they are forgotten last
             self._ended.remove(min(self._ended, key=self._is_warning))
         self._ended.append(update)

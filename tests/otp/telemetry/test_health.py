@@ -3,6 +3,7 @@
 import json
 import re
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -69,6 +70,29 @@ def test_a_reload_that_could_not_add_its_child_is_a_warning():
     info = UpdateInfo("1", ("root/new",), "failed", ended=5.0, is_reload=True)
     (found,) = judge(Facts(NOW, [WEB], [info]))
     assert (found.path, found.kind, found.since) == ("root/new", "failed_update", 5.0)
+
+
+@pytest.mark.long
+def test_a_failed_update_stays_a_warning_until_the_next_one_has_ended(
+    otp_main, otp_start, tmp_path
+):
+    script = "test -e fixed || exit 1; touch begun; until test -e may-end; do sleep 0.05; done"
+    step = otp.ChildSpec(
+        "step", command=["sh", "-c", script], cwd=str(tmp_path), ready="exit", autostart=False
+    )
+    node = otp_start(otp.Supervisor("root", [step]))
+    assert otp_main("restart", "step").returncode == 1
+
+    (tmp_path / "fixed").touch()
+    with ThreadPoolExecutor() as threads:
+        again = threads.submit(node.restart, "step")
+        try:
+            eventually((tmp_path / "begun").exists)
+            assert "failed_update" in [warning.kind for warning in node.status().warnings]
+        finally:
+            (tmp_path / "may-end").touch()
+        again.result()
+    assert node.status().warnings == []
 
 
 @pytest.mark.long
