@@ -83,7 +83,7 @@ class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
             node_name=node_name(tree),
             run_dir=os.path.abspath(tree.node.run_dir) if tree.node and tree.node.run_dir else "",
             programs=list(dict.fromkeys(programs(tree))),
-            used_paths=tuple(used_paths(tree)),
+            used_paths=tuple(used_paths(inherited(tree))),
             stop_seconds=stop_seconds(tree),
             has_default_log_folder=isinstance(tree, ProductionRoot) and needs_default_folder(logs),
         )

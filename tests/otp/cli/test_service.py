@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.cli.service import programs, systemd_variables
+from otp.cli.service import TreeSummary, programs, systemd_variables
 from otp.client.service.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
 from otp.client.service.volumes import mount_unit, used_paths
 from tests.otp.programs import SECONDS_MAX, Command
@@ -457,6 +457,12 @@ def test_the_commands_of_a_unit_follow_the_running_tree(otp_main: Command, tmp_p
         finally:
             node.terminate()
             node.wait(SECONDS_MAX)
+
+
+def test_a_program_is_looked_for_in_the_folder_that_it_inherits() -> None:
+    web = otp.ChildSpec("web", command=["bin/serve"])
+    tree = otp.Supervisor("shop", [web], cwd="/srv/a")
+    assert TreeSummary.of(tree).used_paths == ("/srv/a/bin/serve", "/srv/a")
 
 
 def test_the_request_of_a_probe_stays_out_of_the_unit() -> None:
