@@ -1,4 +1,4 @@
-"""The functions in docs/contributing/tour.md exist, fit into an evening, and run during their journeys."""
+"""The functions in the source tour exist, fit into an evening, and run during their journeys."""
 
 from __future__ import annotations
 
@@ -77,7 +77,8 @@ class Stop(NamedTuple):
 
 def read_stops() -> list[Stop]:
     stops = []
-    for section in (ROOT / "docs/contributing/tour.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+    tour = (ROOT / "docs/contributing/tour.md").read_text(encoding="utf-8")
+    for section in tour.split("\n## ")[1:]:
         chapter, *lines = section.splitlines()
         for line in lines:
             if line.startswith("| ") and not line.startswith("| process |"):

@@ -80,7 +80,7 @@ def test_a_tree_of_one_actor_loads_few_modules_and_only_the_features_of_every_no
     imported = modules_loaded_by(tmp_path, "-c", ONE_ACTOR)
 
     assert {"otp.node.wiring", "otp.mailroom.router", "otp.actor.blocking_loop"} <= imported
-    assert len(imported) <= MODULES_MAX, 'see "Kernel, features and tools" in docs/contributing/map.md'
+    assert len(imported) <= MODULES_MAX, "see docs/contributing/map.md"
     assert features_among(imported) == features_on_map("every node, in part")
 
 

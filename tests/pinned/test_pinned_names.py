@@ -1,4 +1,7 @@
-"""Names that other versions know: see "Move or rename code" in docs/contributing/changing-code.md."""
+"""Names that other versions know.
+
+See "Move or rename code" in docs/contributing/changing-code.md.
+"""
 
 import dataclasses
 import importlib

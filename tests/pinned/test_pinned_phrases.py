@@ -1,4 +1,7 @@
-"""Texts that other versions take apart: see "Move or rename code" in docs/contributing/changing-code.md."""
+"""Texts that other versions take apart.
+
+See "Move or rename code" in docs/contributing/changing-code.md.
+"""
 
 import json
 import pkgutil
