@@ -86,7 +86,7 @@ class Call:
 class Backlog:
     """The calls that one worker has been sent, and has not answered."""
 
-    def __init__(self, calls_max: int | None) -> None:
+    def __init__(self, calls_max: int | None, *, sends_ahead: bool = True) -> None:
         self.calls: deque[Call] = deque()
         self.is_open = False
         """True from the end of its initializer until it is asked to exit, or killed."""
@@ -95,6 +95,7 @@ class Backlog:
         self.left: float = calls_max or float("inf")
         """How many more calls it may get before it is replaced."""
         self.depth = 1
+        self.depth_max = AHEAD_MAX if sends_ahead else 1
         self.since = 0.0
         """When its current call or item began, as far as the program knows."""
         self._progress: object = None
@@ -171,7 +172,7 @@ class Dispatcher:
         call.holder = None
         call.has_begun = True
         fitting = 1 + AHEAD_MICROSECONDS // (microseconds + 1)
-        backlog.depth = min(2 * backlog.depth, AHEAD_MAX, fitting)
+        backlog.depth = min(2 * backlog.depth, backlog.depth_max, fitting)
         return call
 
     def skipped(self, backlog: Backlog) -> None:
@@ -247,7 +248,7 @@ class Dispatcher:
         if not begun:
             return self._lost_before_start() if tickets and not is_killed else []
 
-        # Windows drops the unread answers of a dead process, so earlier calls may be left too.
+        # If a socket has lost the last answers, earlier calls are left too.
         *earlier, call = begun
         losses = [Loss(one, None, is_final=True) for one in earlier]
         if not call.length or (item < 0 and is_killed):

@@ -3,6 +3,7 @@
 A semaphore has no owner, so only time can show that nobody will release it.
 """
 
+import gc
 import os
 import sys
 from contextlib import suppress
@@ -56,7 +57,12 @@ def _shared_locks() -> list[Any]:
     if synchronize is None:
         return []
     queue = getattr(sys.modules.get("multiprocessing.queues"), "Queue", ())
-    shared = list(util._afterfork_registry.copy().values())  # type: ignore[attr-defined]
-    readers = {one._rlock for one in shared if isinstance(one, queue)}
-    locks = [one for one in shared if isinstance(one, synchronize.Lock | synchronize.RLock)]
-    return [lock for lock in locks if lock not in readers]
+    if hasattr(os, "fork"):
+        shared = list(util._afterfork_registry.copy().values())  # type: ignore[attr-defined]
+    else:  # Windows keeps no such list
+        shared = gc.get_objects()
+
+    # `isinstance` could run code of any object, and another thread may be in a constructor.
+    readers = {getattr(one, "_rlock", None) for one in shared if issubclass(type(one), queue)}
+    locks = [one for one in shared if issubclass(type(one), (synchronize.Lock, synchronize.RLock))]
+    return [lock for lock in locks if lock not in readers and hasattr(lock, "_semlock")]

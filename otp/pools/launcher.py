@@ -180,7 +180,9 @@ class Launcher:
             undo.pop_all()
 
         self.free.pop()
-        link = Link(place, process, sock, lifeline, Backlog(plan.calls_max))
+        # Windows drops the unread answers of a dead process, so a crash would fail earlier calls.
+        backlog = Backlog(plan.calls_max, sends_ahead=sys.platform != "win32")
+        link = Link(place, process, sock, lifeline, backlog)
         link.unsent += frames
         return link
 

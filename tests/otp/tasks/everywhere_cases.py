@@ -19,7 +19,7 @@ from pathlib import Path
 from unittest import mock
 
 import otp
-from otp.pools import engine
+from otp.pools import engine, held_locks
 
 CASES, OUTSIDE_LINUX = [], []
 origin = "top level"
@@ -318,6 +318,30 @@ def a_crash_in_a_chunk_fails_one_item():
     with new_pool(1) as pool:
         results = pool.imap(work, [1, "crash", 2, 3], 2)
         assert [outcome(next, results) for _ in range(4)] == [1, "TaskFailed", 2, 3]
+
+
+@case
+def a_crash_spares_the_answers_that_the_program_has_not_read():
+    items = [*range(300), "crash", 1]
+    with otp.ProcessPoolExecutor(1) as executor:
+        calls = [executor.submit(work, item) for item in items]
+        assert [outcome(call.result) for call in calls] == [*range(300), "TaskFailed", 1]
+
+
+@case
+def a_lock_that_a_dead_worker_held_does_not_hang_the_exit():
+    held_locks.HELD_SECONDS_MAX = engine.KILL_DELAY_SECONDS = 0.1
+    held_locks.say = (notices := []).append
+    lock = multiprocessing.Lock()
+    with otp.ProcessPoolExecutor(1, None, set_origin, (lock,), finalizer=take_lock) as executor:
+        assert outcome(executor.submit(take_lock, "crash").result) == "TaskFailed"
+        assert executor.submit(int).result() == 0
+    assert notices == [held_locks.NOTICE]
+
+
+def take_lock(item=None):
+    globals()["origin"].acquire()
+    work(item)
 
 
 @outside_linux
