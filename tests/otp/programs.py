@@ -81,7 +81,7 @@ def run_otp(*arguments: str, cwd: Path = ROOT, **options: Any) -> subprocess.Com
 
 def is_under_gevent() -> bool:
     """Whether gevent has patched this process. Then it patches the programs of tests, too."""
-    return "gevent" in select.poll.__module__
+    return hasattr(select, "poll") and "gevent" in select.poll.__module__  # Windows has none
 
 
 def run_python(

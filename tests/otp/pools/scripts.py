@@ -1,10 +1,16 @@
 """Runs a script with a guard. It ends only when every process has closed the script's output."""
 
+import multiprocessing
+import os
+import sys
 import textwrap
 
 import pytest
 
 from tests.otp.programs import run_python, write
+
+needs_fork = pytest.mark.skipif(not hasattr(os, "fork"), reason="this system cannot fork")
+needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="it needs Linux")
 
 METHODS = ["fork", "forkserver", "spawn"]
 HEAD = """\
@@ -12,6 +18,7 @@ import multiprocessing, os, signal, subprocess, sys, threading, time, warnings
 import otp
 
 warnings.filterwarnings("ignore", "This process .* is multi-threaded")
+can_fork = hasattr(os, "fork")
 
 def call(pool, *arguments):
     return pool.submit(*arguments).result()
@@ -40,6 +47,8 @@ def run(tmp_path):
     """`main` goes below the guard, where `context` is that of `method`."""
 
     def run(top, main, method=None, *, code=0, is_quiet=True):
+        if method and method not in multiprocessing.get_all_start_methods():
+            pytest.skip(f"this system has no start method {method!r}")
         guarded = f"context = multiprocessing.get_context({method!r})\n" if method else ""
         guarded = textwrap.indent(guarded + textwrap.dedent(main), "    ")
         script = f"{HEAD}{textwrap.dedent(top)}\nif __name__ == '__main__':\n{guarded}"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.otp.pools.scripts import needs_linux
 from tests.otp.programs import ROOT
 
 RUNNER = Path(__file__).with_name("cpython_runner.py")
@@ -46,9 +47,10 @@ INTENDED_FAILURES = {
 
 pytestmark = [
     pytest.mark.long,
+    needs_linux,  # the runner forks, and waits for pidfds
     pytest.mark.skipif(
         not (find_spec("test") and find_spec("test.test_concurrent_futures")),
-        reason="this Python was installed without its tests: see docs/contributing/running-tests.md",
+        reason="this Python lacks its tests: see docs/contributing/running-tests.md",
     ),
 ]
 

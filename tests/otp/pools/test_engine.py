@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.otp.pools.scripts import run
+from tests.otp.pools.scripts import needs_fork, needs_linux, run
 
 __all__ = ["run"]
 
 
 def test_a_call_behind_a_long_one_moves_to_another_worker_and_can_be_cancelled(run):
     main = """
-        with otp.ProcessPoolExecutor(2, fork=True) as pool:
+        with otp.ProcessPoolExecutor(2, fork=can_fork) as pool:
             list(pool.map(abs, range(2000)))  # the workers now get calls ahead
             calls = [pool.submit(hang if n == 5 else int) for n in range(200)]
             stuck = calls.pop(5)
@@ -34,13 +34,17 @@ def test_a_call_behind_a_long_one_moves_to_another_worker_and_can_be_cancelled(r
 def test_kills_at_any_moment_repeat_no_item_and_mix_up_no_result(run, chunksize):
     top = """
     def note(n):
-        os.write(ran, b"%d\\n" % n)
+        with open(f"ran-{os.getpid()}", "a") as file:
+            print(n, file=file)
         return [n] * 3000 if n % 7 == 0 else n  # these fill the journal
     """
     main = f"""
-        ran = os.open("ran", os.O_CREAT | os.O_WRONLY | os.O_APPEND)
+        from pathlib import Path
+        from otp.pools import engine
+
+        engine.STARTS_MAX = 100  # several kills in a row may hit workers that are starting
         kills = failures = 0
-        with otp.ProcessPool(2, fork=True) as pool:
+        with otp.ProcessPool(2, fork=can_fork) as pool:
             results = pool.imap(note, range(4000), {chunksize})
             for n in range(4000):
                 if n % 200 == 0:
@@ -51,8 +55,7 @@ def test_kills_at_any_moment_repeat_no_item_and_mix_up_no_result(run, chunksize)
                 except otp.TaskFailed as error:
                     assert error.task == f"note({{n}})"
                     failures += 1
-        with open("ran") as file:
-            lines = file.readlines()
+        lines = [line for file in Path().glob("ran-*") for line in file.read_text().split()]
         assert len(lines) == len(set(lines)) >= 4000 - failures
         assert failures <= kills
     """
@@ -65,7 +68,7 @@ def test_a_chunk_keeps_large_results_from_before_a_crash(run):
         return os._exit(1) if n in (7, 9) else bytes([n]) * 100_000
     """
     main = """
-        with otp.ProcessPool(1, fork=True) as pool:
+        with otp.ProcessPool(1, fork=can_fork) as pool:
             results = pool.imap(work, range(12), 12)
             for n in range(12):
                 try:
@@ -83,7 +86,7 @@ def test_a_chunk_whose_unpickling_crashes_fails_and_the_pool_goes_on(run):
             return os._exit, (1,)
     """
     main = """
-        with otp.ProcessPool(1, fork=True) as pool:
+        with otp.ProcessPool(1, fork=can_fork) as pool:
             try:
                 pool.map(id, [1, Poison()], 2)
             except otp.TaskFailed as error:
@@ -92,6 +95,7 @@ def test_a_chunk_whose_unpickling_crashes_fails_and_the_pool_goes_on(run):
     assert run(top, main).stdout == "id (a chunk of 2 items) [1]\n"
 
 
+@needs_fork
 def test_a_fork_of_the_function_neither_answers_nor_hides_a_crash(run):
     top = """
     def fork_and_return(n):
@@ -114,6 +118,7 @@ def test_a_fork_of_the_function_neither_answers_nor_hides_a_crash(run):
     assert run(top, main).stdout == "0123"
 
 
+@needs_linux
 def test_a_worker_that_is_stuck_in_c_shows_its_stack_at_the_timeout(run):
     top = """
     def stuck():
@@ -142,7 +147,7 @@ def test_an_exit_that_hangs_after_sys_exit_still_fails_its_call(run):
         from otp.pools import engine
 
         engine.EXIT_SECONDS_MAX = 0.1
-        with otp.ProcessPoolExecutor(1, fork=True) as pool:
+        with otp.ProcessPoolExecutor(1, fork=can_fork) as pool:
             assert error_of(pool, leave).reason.text == "no disk"
     """
     run(top, main)
@@ -199,6 +204,7 @@ def test_a_worker_runs_its_own_exit_functions_and_writes_its_open_files(run, met
     assert (tmp_path / "plain").read_text() == "kept at exit"
 
 
+@needs_fork
 def test_a_forked_child_gets_its_own_workers_and_not_the_parents_results(run):
     main = """
         with otp.ProcessPoolExecutor(2, fork=True) as pool:
@@ -218,7 +224,7 @@ def test_after_an_error_in_the_thread_the_next_call_starts_anew(run):
     main = """
         from unittest import mock
 
-        with otp.ProcessPoolExecutor(1, fork=True) as pool:
+        with otp.ProcessPoolExecutor(1, fork=can_fork) as pool:
             first = call(pool, os.getpid)
             with mock.patch("otp.pools.engine.Engine._receive", side_effect=MemoryError):
                 assert type(error_of(pool, int).__cause__) is MemoryError
@@ -227,6 +233,7 @@ def test_after_an_error_in_the_thread_the_next_call_starts_anew(run):
     run("", main)
 
 
+@needs_linux
 def test_ended_pools_leave_no_descriptor_thread_or_child(run):
     main = """
         import gc
@@ -261,11 +268,16 @@ def test_failures_need_no_late_import_and_a_refused_one_fails_only_its_call(run)
                 raise ImportError(f"refused {name}")
     """
     main = """
-        with otp.ProcessPoolExecutor(1, fork=True, call_timeout=1) as pool:
+        with (
+            otp.ProcessPoolExecutor(1, fork=can_fork) as pool,
+            otp.ProcessPoolExecutor(1, fork=can_fork, call_timeout=0.1) as limited,
+        ):
+            if not can_fork:  # other workers need more modules for their start
+                call(pool, int)
             sys.meta_path.insert(0, Refusing())
             assert type(error_of(pool, int, "x")) is ValueError
             assert isinstance(error_of(pool, os._exit, 1), otp.TaskFailed)
-            assert "call_timeout" in str(error_of(pool, hang))
+            assert "call_timeout" in str(error_of(limited, hang))
             assert "refused otp." in str(error_of(pool, lambda: 1))
             assert call(pool, abs, -1) == 1
         assert {"msgspec", "typing"}.isdisjoint(sys.modules.keys() - before)
@@ -273,6 +285,45 @@ def test_failures_need_no_late_import_and_a_refused_one_fails_only_its_call(run)
     run(top, "\n        before = set(sys.modules)" + main, is_quiet=False)
 
 
+def test_a_pool_reports_its_first_crash_without_a_late_import_of_otp(run):
+    top = """
+    class Refusing:
+        def find_spec(self, name, *_):
+            if name.startswith("otp."):
+                raise ImportError(f"refused {name}")
+    """
+    main = """
+        import pickle
+
+        with otp.ProcessPool(1, fork=can_fork) as pool:
+            sys.meta_path.insert(0, Refusing())
+            pool.apply_async(os._exit, [1], error_callback=(errors := []).append).wait()
+
+        from concurrent.futures.process import BrokenProcessPool
+
+        for error in errors[0], pickle.loads(pickle.dumps(errors[0])):
+            assert isinstance(error, otp.TaskFailed) and isinstance(error, BrokenProcessPool)
+    """
+    run(top, main)
+
+
+def test_a_pool_reports_failures_even_if_python_can_import_nothing_more(run):
+    main = """
+        with (
+            otp.ProcessPool(1, fork=can_fork) as pool,
+            otp.ProcessPool(1, os._exit, [1], fork=can_fork) as broken,
+        ):
+            for each in pool, broken:
+                try:
+                    each.apply(os._exit, [1])
+                except RuntimeError as error:
+                    print(isinstance(error, otp.TaskFailed))
+            assert pool.apply(abs, [-1]) == 1
+    """
+    assert run("    sys.modules['concurrent'] = None", main).stdout == "True\nFalse\n"
+
+
+@needs_linux
 def test_generate_streams_the_scripts_objects_and_reports_a_crash(run):
     top = """
     class Row:
@@ -301,6 +352,7 @@ def test_generate_streams_the_scripts_objects_and_reports_a_crash(run):
 
 
 @pytest.mark.long
+@needs_fork
 def test_the_time_of_a_suspended_job_does_not_count_towards_the_limit(run):
     top = """
     def wait_for_the_job():
@@ -340,7 +392,7 @@ def test_a_destructor_that_cancels_in_the_middle_of_a_write_mixes_up_no_result(r
                 abandoned.clear()  # as the garbage collector may do at any moment
             sent(self, backlog, call, now)
 
-        with otp.ProcessPoolExecutor(1, fork=True) as pool:
+        with otp.ProcessPoolExecutor(1, fork=can_fork) as pool:
             Dispatcher.sent = collect_and_send
             pool.submit(until, lambda: os.path.exists("go"))
             abandoned.append(pool.map(tagged, repeat("a"), range(40)))
@@ -365,7 +417,7 @@ def test_an_item_may_wait_for_a_submit_while_it_is_pickled(run):
             return int, (7,)
     """
     main = """
-        with otp.ProcessPoolExecutor(2, fork=True) as pool:
+        with otp.ProcessPoolExecutor(2, fork=can_fork) as pool:
             results = pool.map(abs, [Cache()])
             is_pickling.wait()
             future = pool.submit(abs, -1)
@@ -375,6 +427,7 @@ def test_an_item_may_wait_for_a_submit_while_it_is_pickled(run):
     run(top, main)
 
 
+@needs_linux
 def test_kept_results_keep_no_descriptors(run):
     main = """
         import gc
@@ -407,8 +460,9 @@ def test_a_crash_names_a_path_among_the_arguments(run):
     main = """
         from pathlib import Path
 
-        with otp.ProcessPoolExecutor(1, fork=True) as pool:
+        with otp.ProcessPoolExecutor(1, fork=can_fork) as pool:
             error = error_of(pool, convert, Path("in/7.png"), object())
-            assert "convert('in/7.png', an object)" in str(error), error
+            path = os.path.join("in", "7.png")
+            assert f"convert({path!r}, an object)" in str(error), error
     """
     run(top, main)

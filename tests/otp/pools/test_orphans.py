@@ -1,12 +1,16 @@
 """The programs that a worker has started end with it, and only with it."""
 
 import signal
+import sys
 
 import pytest
 
 from tests.otp.pools.scripts import METHODS, run
 
 __all__ = ["run"]
+
+if sys.platform != "linux":
+    pytest.skip("only on Linux do programs end with their worker", allow_module_level=True)
 
 PROGRAMS = """
     def start_daemon():

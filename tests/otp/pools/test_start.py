@@ -3,7 +3,7 @@
 import pytest
 
 import otp
-from tests.otp.pools.scripts import run
+from tests.otp.pools.scripts import needs_fork, needs_linux, run
 from tests.otp.programs import run_python
 from tests.support.errors import raises
 
@@ -24,6 +24,7 @@ RATE = """
 """
 
 
+@needs_fork
 def test_the_executor_follows_the_start_method(run):
     main = """
         set_rate()
@@ -34,6 +35,38 @@ def test_the_executor_follows_the_start_method(run):
             assert [one.name for one in multiprocessing.active_children()] == ["ForkProcess-1"]
     """
     run(RATE, main)
+
+
+def test_a_forking_pool_leaves_out_the_slow_imports(run):
+    main = """
+        before = set(sys.modules)
+        with otp.ProcessPool(1, context=context) as pool:
+            pool.map(abs, [1])
+        print({"logging", "tempfile", "typing"} & (sys.modules.keys() - before))
+    """
+    assert run("", main, "fork").stdout == "set()\n"
+
+
+def test_the_fork_server_imports_for_all_workers_and_keeps_the_programs_list(run):
+    top = """
+    def note(event, arguments):
+        if event == "import" and arguments[0].startswith("otp."):
+            os.environ["IMPORTER"] = str(os.getpid())
+
+    sys.addaudithook(note)
+
+    def has_imported():
+        return os.environ["IMPORTER"] == str(os.getpid()), "wave" in sys.modules
+    """
+    main = """
+        from multiprocessing import forkserver
+
+        context.set_forkserver_preload(["__main__", "wave"])
+        with otp.ProcessPoolExecutor(1) as pool:
+            assert call(pool, has_imported) == (False, True)
+        assert forkserver._forkserver._preload_modules == ["__main__", "wave"]
+    """
+    run(top, main, "forkserver")
 
 
 def test_a_variable_that_differs_fails_every_call_that_reads_it(run):
@@ -57,8 +90,8 @@ def test_a_variable_that_differs_fails_every_call_that_reads_it(run):
 @pytest.mark.parametrize(
     ("before", "options", "result"),
     [
-        ("multiprocessing.set_start_method('forkserver')", "", 100),
-        ("", "multiprocessing.get_context('forkserver')", 100),
+        ("multiprocessing.set_start_method(DEFAULT)", "", 100),
+        ("", "multiprocessing.get_context(DEFAULT)", 100),
         ("", "fork=False", 100),
         ("os.environ['OTP_SCRIPT_NOTICES'] = '0'", "", 100),
         ("", "initializer=set_rate, initargs=(7,)", 107),
@@ -66,6 +99,7 @@ def test_a_variable_that_differs_fails_every_call_that_reads_it(run):
 )
 def test_a_program_that_has_chosen_gets_the_workers_value(run, before, options, result):
     main = f"""
+        DEFAULT = multiprocessing.get_all_start_methods()[0]
         set_rate()
         {before}
         with otp.ProcessPoolExecutor(1, {options}) as pool:
@@ -130,6 +164,7 @@ def test_without_a_script_workers_get_the_current_definitions(pool, source, tmp_
 
 
 @pytest.mark.long
+@needs_linux
 def test_a_spawned_worker_gets_a_lambda_with_a_queue_and_forwards_its_records(run):
     main = """
         import logging
@@ -148,7 +183,8 @@ def test_a_spawned_worker_gets_a_lambda_with_a_queue_and_forwards_its_records(ru
 @pytest.mark.long
 def test_a_worker_that_dies_before_it_reads_large_initargs_fails_the_call(run):
     main = """
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        if hasattr(signal, "SIGPIPE"):
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         with otp.ProcessPoolExecutor(1, context, len, (bytes(10_000_000),)) as pool:
             assert "exited during its start (crash: exit code 3)" in str(error_of(pool, int))
     """
@@ -188,9 +224,9 @@ def test_the_hooks_of_a_subclass_are_used(run):
         return multiprocessing.current_process().name
     """
     main = """
-        with Named(1, maxtasksperchild=1, fork=True) as pool:
+        with Named(1, maxtasksperchild=1, fork=can_fork) as pool:
             assert [pool.apply(name), pool.apply(name)] == ["mine", "mine"]
-        with Counting(1, fork=True) as executor:
+        with Counting(1, fork=can_fork) as executor:
             assert list(executor.map(abs, range(6), chunksize=2)) == list(range(6))
         assert executor.count == 3
     """
@@ -254,6 +290,7 @@ def test_a_successor_never_runs_an_edited_script(run, method):
 
 
 @pytest.mark.long
+@needs_fork
 def test_recycling_that_overrides_a_chosen_fork_still_checks_variables(run):
     top = """
     RATE = 1
