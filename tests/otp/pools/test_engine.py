@@ -1,5 +1,7 @@
 """The engine with real workers: calls that are sent ahead, crashes, and a worker's exit."""
 
+import sys
+
 import pytest
 
 from tests.otp.pools.scripts import needs_fork, needs_linux, run
@@ -59,7 +61,8 @@ def test_kills_at_any_moment_repeat_no_item_and_mix_up_no_result(run, chunksize)
         assert len(lines) == len(set(lines)) >= 4000 - failures
         assert failures <= kills
     """
-    run(top, main)
+    # On Windows, Python prints a traceback if a worker dies while it fetches its socket.
+    run(top, main, is_quiet=sys.platform != "win32")
 
 
 def test_a_chunk_keeps_large_results_from_before_a_crash(run):

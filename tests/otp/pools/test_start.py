@@ -1,5 +1,7 @@
 """How workers start, and what they then know of the program."""
 
+import sys
+
 import pytest
 
 import otp
@@ -246,6 +248,7 @@ def test_a_start_method_in_place_of_a_context_is_named():
 
 
 @pytest.mark.long
+@pytest.mark.skipif(sys.platform == "win32", reason="there, a pool hangs under gevent's patches")
 def test_under_gevent_workers_are_spawned_and_other_greenlets_run(tmp_path):
     script = """
 from gevent import monkey; monkey.patch_all()
