@@ -88,7 +88,8 @@ def _unfit_folders(tree: Supervisor) -> Iterator[Problem]:
         if options.protect is not False and disks.is_on_overlay(options.dir or ""):
             text = (
                 f"{_NO_CALL}, since its `dir` is among a container's own files; stop the node and "
-                "move the folder to a volume, or accept that risk with `protect: false` and reload"
+                "move the folder to a volume, or accept that risk with `protect: false` and this "
+                "version's `otp reload`"
             )
             yield Problem(text, path=f"{tree.id}/{path}")
 
@@ -112,6 +113,9 @@ def _doubtful_data(control: ControlConnection, rows: list[ProcessInfo]) -> Itera
 
 def _unshareable_modules(control: ControlConnection, rows: list[ProcessInfo]) -> Iterator[Problem]:
     """Only the node's recent events tell of these. Those of an earlier release do not count."""
+    running = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+    if not any(isinstance(one, WireChild) and one.kind != "program" for _, one, _ in walk(running)):
+        return  # a reload has removed the workers, and no deploy would clear their events
     zygote = f"zygote/{control.ask(GetReleases(), timeout=ANSWER_SECONDS_MAX).current}"
     prefix = f"{zygote}: " if any(row.path == zygote for row in rows) else ""  # else the first
     for report in control.ask(RecentReports(REPORTS_MAX), timeout=ANSWER_SECONDS_MAX):

@@ -144,6 +144,15 @@ def test_a_module_that_workers_cannot_share_is_refused_until_a_deploy_repairs_it
     old.must("upgrade", python=sys.executable)
 
 
+def test_such_a_module_is_no_obstacle_once_the_workers_are_gone(old):
+    old.write("app.py", APP + UNSHAREABLE)
+    old.run(DB, WORKER, root=LIMIT)
+    old.declare(DB, root=LIMIT)
+    old.must("reload")
+
+    old.must("upgrade", python=sys.executable)
+
+
 @pytest.mark.parametrize(
     ("kind", "protect", "expected"),
     [("nfs4", False, "network file system"), ("overlay", None, "volume"), ("overlay", False, "")],

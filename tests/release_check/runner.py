@@ -25,8 +25,11 @@ MAKE_CANNOT_RUN = re.compile(rf"make: \*\*\* \[.*\] \w+ {CANNOT_RUN}")
 """make exits with 2 after any error, but its last line has the exit code of the recipe."""
 SKIPPED = re.compile(r"^SKIPPED \[(\d+)\] (?!.*got empty parameter set)", re.MULTILINE)
 """The test of a new format has no parameters until a release has recorded an archive with it."""
-NARROWING = re.compile(r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|SOAK_\w+|PYTEST_ADDOPTS")
-"""Steps do not inherit these variables, with which they could pass without checking everything."""
+NARROWING = re.compile(
+    r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|SOAK_\w+|PYTEST_ADDOPTS|FORCE_COLOR|PY_COLORS"
+)
+"""Steps do not inherit these variables, with which they could pass without checking everything.
+Colours would hide the lines of skipped tests."""
 
 
 class Step(NamedTuple):
