@@ -8,6 +8,7 @@ from types import FunctionType
 lazy from collections.abc import Callable
 lazy from typing import Any
 
+from otp.core.errors import TaskFailed
 from otp.core.reason import Reason
 from otp.pools import by_name, errors, pickles
 from otp.pools.dispatch import Call, Loss
@@ -19,9 +20,6 @@ NAME_CHARS_MAX = 100
 """An error cuts longer names of functions."""
 CANCELLED = object()
 """The result of a call that a shutdown has dropped."""
-
-type TaskFailedMaker = Callable[..., Exception]
-"""Takes `task` and `reason`."""
 
 
 class Failure:
@@ -105,13 +103,13 @@ def _decode(entries: list[Any], remote_traceback: Callable[[str], BaseException]
     return values
 
 
-def record_loss(loss: Loss, place: Place, reason: Reason, task_failed: TaskFailedMaker) -> Failure:
+def record_loss(loss: Loss, place: Place, reason: Reason, kind: type[TaskFailed]) -> Failure:
     """Returns the failure for a worker's death. A chunk keeps the results from before it."""
     call = loss.call
     if loss.item is None:
-        return crash(call, reason, task_failed)
+        return crash(call, reason, kind)
 
-    failure = Failure(task_failed(task=_name(call, loss.item), reason=reason))
+    failure = Failure(kind(task=_name(call, loss.item), reason=reason))
     if call.kind != CHUNK:
         call.values.append(failure)
     elif len(call.values) <= loss.item:  # else the worker had already sent this item's result
@@ -122,9 +120,9 @@ def record_loss(loss: Loss, place: Place, reason: Reason, task_failed: TaskFaile
     return failure
 
 
-def crash(call: Call, reason: Reason, task_failed: TaskFailedMaker) -> Failure:
+def crash(call: Call, reason: Reason, kind: type[TaskFailed]) -> Failure:
     """Returns the failure of a whole call."""
-    return Failure(task_failed(task=_name(call, None), reason=reason))
+    return Failure(kind(task=_name(call, None), reason=reason))
 
 
 def _name(call: Call, item: int | None) -> str:

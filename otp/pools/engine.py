@@ -17,12 +17,14 @@ import sys
 import threading
 import weakref
 from collections import deque
+from concurrent.futures.process import BrokenProcessPool
 from contextlib import suppress
 from itertools import islice
 from time import monotonic, sleep
 lazy from collections.abc import Callable, Collection, Sequence
 lazy from typing import Any
 
+from otp.core.errors import TaskFailed
 from otp.core.reason import Reason
 from otp.pools import calls, errors, held_locks, launcher, wire
 from otp.pools.calls import CANCELLED, Failure
@@ -67,14 +69,12 @@ class Engine:
         self,
         plan: Plan,
         remote_traceback: Callable[..., BaseException],
-        task_failed: calls.TaskFailedMaker,
-        broken_pool: Callable[[str, BaseException | None], Exception],
+        task_failed: type[TaskFailed],
     ) -> None:
         self.plan = plan
         self._remote_traceback = remote_traceback
         """The class with which the standard pool shows the traceback of a worker."""
         self._task_failed = task_failed
-        self._broken_pool = broken_pool
         self.is_closed = False
         self.is_killed = False
         self._cancels = False
@@ -680,7 +680,7 @@ class Engine:
     def _give_up(self, serial: int, text: str, cause: BaseException | None) -> None:
         """Fails the waiting calls up to this one. Any later call makes the pool try again."""
         for call in self._dispatcher.drain(lambda call: call.serial <= serial):
-            self._fail(call, Failure(self._broken_pool(text, cause)))
+            self._fail(call, _broken(text, cause))
         self._may_start = bool(self._dispatcher.queue)
 
     def _replace(self) -> None:
@@ -711,7 +711,7 @@ class Engine:
             text = f"the pool's thread has failed with {error!r}; the next call starts new workers"
             for call in self._unfinished():
                 call.holder = None
-                self._fail(call, Failure(self._broken_pool(text, error)))
+                self._fail(call, _broken(text, error))
             try:
                 self._release()
             finally:
@@ -749,12 +749,17 @@ class Engine:
             call.has_begun = True
             call.key.forget_waiters()
             text = "this call was submitted before the fork, so only the parent gets its result"
-            failure = Failure(self._broken_pool(text, None))
-            _call_back(call, calls.result(call, ERROR, failure, self._remote_traceback))
+            _call_back(call, calls.result(call, ERROR, _broken(text, None), self._remote_traceback))
 
 
 def _load(link: Link) -> int:
     return len(link.backlog.calls)
+
+
+def _broken(text: str, cause: BaseException | None) -> Failure:
+    error = BrokenProcessPool(text)
+    error.__cause__ = cause
+    return Failure(error)
 
 
 def _call_back(call: Call, result: Any) -> None:

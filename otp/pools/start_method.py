@@ -12,6 +12,9 @@ def choose(who: str, context: BaseContext | None, fork: bool | None) -> BaseCont
     """Returns the program's context, unless `fork` says otherwise. Raises StartError."""
     if context is not None and not hasattr(context, "get_start_method"):
         raise TypeError(f"{who}: {context!r} is no context; use multiprocessing.get_context()")
+    if sys.platform == "win32" and _has_gevent():
+        reason = "on Windows, it would hang under gevent's patches; run this program without them"
+        raise StartError(who=who, reason=reason)
     if context is not None and fork in (None, method_of(context) == "fork"):
         if method_of(context) == "fork":
             _check_can_fork(who)

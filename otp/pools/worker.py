@@ -105,13 +105,15 @@ class _Worker:
             if _numbers is None:
                 worker_exit.end_fork(error)
             text = error.code if isinstance(error, SystemExit) else None
+            if isinstance(error, KeyboardInterrupt):
+                text = "KeyboardInterrupt"
             words = text.encode(errors="replace") if isinstance(text, str) else b""
             with suppress(OSError):
                 if self._is_sending:  # a signal has cut a frame, which nothing must continue
                     self._socket.shutdown(socket.SHUT_WR)
                 else:
                     self._send(wire.EXITING, 0, words)
-            if words or isinstance(error, EOFError | ConnectionError | KeyboardInterrupt):
+            if words or isinstance(error, EOFError | ConnectionError):
                 sys.exit(1)
             raise
         finally:

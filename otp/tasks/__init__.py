@@ -11,5 +11,5 @@ serves their subclasses.
 `chunks` batches the items of a `map`. `generators` streams results, and `open_streams` keeps them
 from holding up a shutdown. `script_run` runs the program's script in the workers, and `lost_setup`
 says when a script needs that. `program_logging` forwards log records to the caller, with the
-modules `log_*`. `crashes` has the errors for a worker that dies.
+modules `log_*`. `crashes` has the error for a worker that dies.
 """

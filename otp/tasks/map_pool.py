@@ -103,8 +103,7 @@ class ProcessPool(standard.Pool):
         new_process = partial(_new_process, self.Process, self.__context)
         plan = Plan(_NAME, self._processes, self.__context, new_process, setup, maxtasksperchild)
         plan.listen_to_logs = pool_logs.listen
-        remote_traceback = standard.RemoteTraceback  # type: ignore[attr-defined]
-        engine = Engine(plan, remote_traceback, crashes.task_failed, crashes.broken_pool)
+        engine = Engine(plan, standard.RemoteTraceback, crashes.TaskFailed)  # type: ignore[attr-defined]
         engine.start()
         self._pool_jobs = Jobs(engine)
         self._cache = self._pool_jobs.unfinished

@@ -40,8 +40,7 @@ from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
 from otp.tasks import program_logging
-from otp.tasks.crashes import broken_pool
-from otp.tasks.pool_calls import ITEMS_SENT_MAX, PoolCall, PoolThread
+from otp.tasks.pool_calls import ITEMS_SENT_MAX, PoolCall, PoolThread, broken_pool
 from otp.tasks.runner import Claims, ReleaseScripts, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected

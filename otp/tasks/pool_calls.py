@@ -17,9 +17,9 @@ from otp.client.nodes.run_dir import socket_in
 from otp.client.tasks import WAIT_SECONDS_MAX, CallThread, ThreadCall, print_error, printing_errors
 from otp.core import pickling
 from otp.core.errors import TaskFailed
+from otp.core.messages import Reason
 from otp.core.pickled import Pickled
 from otp.tasks.chunks import REUSED_BYTES_MAX, ResultsFile
-from otp.tasks.crashes import broken_pool, task_failed
 from otp.tasks.runner import PLAIN, PROTOCOL, InitializerFailed, raise_error
 from otp.tasks.submitted_map import EARLIER
 from otp.worker.call import (
@@ -105,7 +105,7 @@ class PoolCall(ThreadCall):
     def crashed(self, error: Exception) -> None:
         """The call has failed, or its process has."""
         if isinstance(error, TaskFailed):
-            error = task_failed(task=self.name(), reason=error.reason)
+            error = _crash(self.name(), error.reason)
         self.finish(None, error)
 
     def returned(self, value: Any, error: Exception | None) -> None:
@@ -293,7 +293,7 @@ class Chunk(Item):
         if isinstance(error, TaskFailed) and self._file is not None:  # else killed in the queue
             self._take_results()
             if len(self._done) < len(self._arguments):
-                self._done.append(Failure(task_failed(task=self.name(), reason=error.reason)))
+                self._done.append(Failure(_crash(self.name(), error.reason)))
             if len(self._done) < len(self._arguments) and not self.thread.is_killed:
                 self.thread.again(self)
                 return
@@ -362,6 +362,26 @@ def _unpack(result: bytes | Pickled) -> tuple[Any, Exception | None]:
         return None, error
     except BaseException as error:  # it must not end the thread, nor the program
         return None, RuntimeError(f"unpickling the result raised {error!r}")
+
+
+def _crash(name: str, reason: Reason) -> Exception:
+    try:
+        from otp.tasks import crashes  # only now, since it imports multiprocessing
+    except OSError, RuntimeError:  # no descriptor is free, or the program is exiting
+        return TaskFailed(task=name, reason=reason)
+    return crashes.TaskFailed(task=name, reason=reason)
+
+
+def broken_pool(text: str, cause: BaseException | None) -> Exception:
+    error: Exception
+    try:
+        from concurrent.futures.process import BrokenProcessPool  # it imports multiprocessing
+
+        error = BrokenProcessPool(text)
+    except OSError, RuntimeError:  # as in `_crash`
+        error = futures.BrokenExecutor(text)
+    error.__cause__ = cause
+    return error
 
 
 class PoolThread(CallThread):

@@ -139,9 +139,7 @@ class ProcessPoolExecutor(standard.ProcessPoolExecutor):
 
         plan.listen_to_logs = pool_logs.listen
 
-        self.__engine = Engine(
-            plan, standard._RemoteTraceback, crashes.task_failed, crashes.broken_pool
-        )
+        self.__engine = Engine(plan, standard._RemoteTraceback, crashes.TaskFailed)
         self.__began_after_ctrl_c = _follows_ctrl_c(sys.exception())
         _engines.add(self.__engine)
         weakref.finalize(self, self.__engine.close).atexit = False

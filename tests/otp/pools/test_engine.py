@@ -267,7 +267,7 @@ def test_failures_need_no_late_import_and_a_refused_one_fails_only_its_call(run)
     top = """
     class Refusing:
         def find_spec(self, name, *_):
-            if name.startswith("otp."):
+            if name.startswith(("otp.", "concurrent", "logging")):
                 raise ImportError(f"refused {name}")
     """
     main = """
@@ -288,11 +288,12 @@ def test_failures_need_no_late_import_and_a_refused_one_fails_only_its_call(run)
     run(top, "\n        before = set(sys.modules)" + main, is_quiet=False)
 
 
-def test_a_pool_reports_its_first_crash_without_a_late_import_of_otp(run):
+def test_a_pool_reports_its_first_crash_without_a_late_import(run):
+    """An upgrade may have replaced otp, and an import could deadlock with another thread's fork."""
     top = """
     class Refusing:
         def find_spec(self, name, *_):
-            if name.startswith("otp."):
+            if name.startswith(("otp.", "concurrent", "logging")):
                 raise ImportError(f"refused {name}")
     """
     main = """
@@ -308,22 +309,6 @@ def test_a_pool_reports_its_first_crash_without_a_late_import_of_otp(run):
             assert isinstance(error, otp.TaskFailed) and isinstance(error, BrokenProcessPool)
     """
     run(top, main)
-
-
-def test_a_pool_reports_failures_even_if_python_can_import_nothing_more(run):
-    main = """
-        with (
-            otp.ProcessPool(1, fork=can_fork) as pool,
-            otp.ProcessPool(1, os._exit, [1], fork=can_fork) as broken,
-        ):
-            for each in pool, broken:
-                try:
-                    each.apply(os._exit, [1])
-                except RuntimeError as error:
-                    print(isinstance(error, otp.TaskFailed))
-            assert pool.apply(abs, [-1]) == 1
-    """
-    assert run("    sys.modules['concurrent'] = None", main).stdout == "True\nFalse\n"
 
 
 @needs_linux

@@ -1,10 +1,12 @@
 """How workers start, and what they then know of the program."""
 
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 import otp
+from otp.pools import start_method
 from tests.otp.pools.scripts import needs_fork, needs_linux, run
 from tests.otp.programs import run_python
 from tests.support.errors import raises
@@ -44,7 +46,7 @@ def test_a_forking_pool_leaves_out_the_slow_imports(run):
         before = set(sys.modules)
         with otp.ProcessPool(1, context=context) as pool:
             pool.map(abs, [1])
-        print({"logging", "tempfile", "typing"} & (sys.modules.keys() - before))
+        print({"tempfile", "typing"} & (sys.modules.keys() - before))
     """
     assert run("", main, "fork").stdout == "set()\n"
 
@@ -242,13 +244,36 @@ def test_a_wrong_time_limit_is_named(kind, value, error):
         getattr(otp, kind)(1, call_timeout=value)
 
 
+def test_on_windows_gevent_is_refused_instead_of_a_hang(monkeypatch):
+    monkeypatch.setattr(start_method, "sys", Mock(platform="win32"))
+    monkeypatch.setattr(start_method, "_has_gevent", lambda: True)
+    with pytest.raises(otp.StartError, match="on Windows, it would hang under gevent"):
+        otp.ProcessPool(1)
+
+
+@needs_fork
+def test_the_pool_names_an_interrupt_as_the_cause_of_a_failed_call(run):
+    top = """
+    def interrupted():
+        raise KeyboardInterrupt
+    """
+    main = """
+        with otp.ProcessPool(1, context=context) as pool:
+            try:
+                pool.apply(interrupted)
+            except otp.TaskFailed as error:
+                print(error.reason)
+    """
+    assert run(top, main, "fork").stdout == "crash: KeyboardInterrupt\n"
+
+
 def test_a_start_method_in_place_of_a_context_is_named():
     with raises(TypeError, "'spawn'", "get_context"):
         otp.ProcessPoolExecutor(1, "spawn")
 
 
 @pytest.mark.long
-@pytest.mark.skipif(sys.platform == "win32", reason="there, a pool hangs under gevent's patches")
+@pytest.mark.skipif(sys.platform == "win32", reason="there, a pool refuses gevent's patches")
 def test_under_gevent_workers_are_spawned_and_other_greenlets_run(tmp_path):
     script = """
 from gevent import monkey; monkey.patch_all()
