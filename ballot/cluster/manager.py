@@ -717,8 +717,8 @@ class Manager(otp.GenServer):
         self.inodes.pop(key, None)
 
         # A copy that deletes itself may end before it is monitored.
-        is_deleted = reason.kind == "noproc" and not os.path.isdir(self._folder(key))
-        if reason.kind != "normal" and not is_deleted:
+        ended_early = reason.kind == "noproc" and not os.path.isdir(self._folder(key))
+        if reason.kind != "normal" and not ended_early:
             if key in self.dormant.records:
                 self.dormant.doubt(key)
             return

@@ -259,7 +259,7 @@ def _version_notes(command: str, folder: str) -> list[str]:
 
 
 def access_of(arguments: argparse.Namespace) -> Access:
-    """What this command does to its node. Shell completion declares nothing, and only reads."""
+    """Returns this command's access to its node. Shell completion declares none, and only reads."""
     declared: DeclaredAccess = getattr(arguments, "access", "read")
     return declared(arguments) if callable(declared) else declared
 

@@ -339,7 +339,9 @@ class WrongVersion(OtpError):
     """The version of otp on the `node` is more than one release from `ours`. Nothing was sent."""
 
     def __init__(self, *, node: str, ours: str, step: str) -> None:
-        self.node, self.ours, self.step = node, ours, step
+        self.node = node
+        self.ours = ours
+        self.step = step
         super().__init__(
             f"the node runs otp {node} and this is {ours}, which are more than one release apart; "
             f"{step}"

@@ -32,8 +32,10 @@ from otp.core.protocol.frames import (
 from otp.mailroom.endpoint import CallKey, Endpoint, Outbox
 from otp.mailroom.pools import WorkerPool
 
-ANSWERS_MAX, ANSWER_BYTES_MAX, ANSWER_SECONDS = 4_096, 16 << 20, 300.0
-"""The answers that are kept for a next writer. A job whose answer is gone runs again."""
+ANSWERS_MAX = 4_096
+ANSWER_BYTES_MAX = 16 << 20
+ANSWER_SECONDS = 300.0
+"""Limits of the answers that are kept for a next writer. A job whose answer is gone runs again."""
 KEYS_AT_ONCE = 64
 """Stands for the capacity of a child with `per_key`, whose processes start on demand."""
 HASHED_AHEAD_MAX, HASHED_QUEUE_PARTS = 64, 16

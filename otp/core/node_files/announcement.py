@@ -60,7 +60,7 @@ def key(path: str) -> str:
 
 
 def _prefix() -> bytes:
-    """It differs in a container, which may share our network, but has other paths and users."""
+    """Names the root folder: a container may share our network, but has other paths and users."""
     root = os.stat(os.sep)
     return f"\0otp/{key(f'{root.st_dev}:{root.st_ino}')}/".encode()
 
