@@ -19,6 +19,7 @@ from tests.changed import hook, recorder, sources
 from tests.changed.recorder import FOLDER, RUN, load, save
 from tests.changed.selection import affected, mirror
 
+OUTSIDE_CI = r"mark\.(very_long|sampled)"
 KINDS = {"quick": ("not long", "quick"), "long": ("long and not very_long", "medium")}
 READ_THE_SOURCE = (
     r"test_(pinned_\w+|tidy|promises|references|module_lists|marks|public|docstrings)\."
@@ -87,7 +88,7 @@ def main(jobs: int, record: bool) -> int:
         if not any(entered >> numbers[path, name] & 1 for _, entered in results.values())
     ]
     for path in sorted(paths):
-        if not re.fullmatch(KNOWN, path) or "mark.very_long" in texts.get(path, ""):
+        if not re.fullmatch(KNOWN, path) or re.search(OUTSIDE_CI, texts.get(path, "")):
             gaps.append(f"other tests may depend on {path}")
     if unknown := sum(any((test, kind) not in results for kind in KINDS) for test in tests):
         gaps.append(f"{unknown} of the test files have no record: add ARGS=--record to run them")

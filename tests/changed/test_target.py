@@ -112,6 +112,7 @@ def test_without_a_record_it_runs_the_mirror_and_does_not_call_that_a_pass(proje
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_it_sees_a_fork_that_has_no_environment_and_is_killed(project):
     assert project.run("--record") == (0, [*files(2, 2), "passed"])
     assert project.run() == (0, [*files(0, 0), "passed"])
@@ -129,6 +130,7 @@ def test_it_sees_a_fork_that_has_no_environment_and_is_killed(project):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_long_tests_stay_due_after_a_quick_one_has_failed(project):
     project.run("--record")
     project.edit("return 1", "return 5")
@@ -149,6 +151,7 @@ def test_a_file_that_cannot_be_imported_has_failed(project):
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.very_long
 def test_a_recording_continues_with_the_file_at_which_it_was_stopped(project, number):
     (project.root / "tests/otp/test_big.py").write_text(
         "".join(f"def test_{n}(): pass\n" for n in range(3))
@@ -170,6 +173,7 @@ def test_a_recording_continues_with_the_file_at_which_it_was_stopped(project, nu
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_failure_at_the_end_of_a_session_counts_for_all_its_files(project):
     (project.root / "tests/conftest.py").write_text(FINDS_ORPHANS)
     leaks = "import os\ndef test_leak(): os.environ['ORPHAN'] = '1'\ndef test_more(): pass\n"

@@ -52,6 +52,7 @@ def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer, call_path
 
 
 @pytest.mark.long
+@pytest.mark.sampled(2)
 def test_random_classes_behave_the_same_over_a_lane(
     comparer: Comparer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

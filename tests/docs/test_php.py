@@ -146,6 +146,7 @@ def test_a_good_release_passes_and_a_broken_one_is_undone(shop):
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
+@pytest.mark.very_long
 def test_the_recipe_needs_no_root(shop):
     shop.machine.type(f'chown -hR {NOBODY}:{NOBODY} . "$OTP_RUNS_DIR"')
     shop.prefix = f"setpriv --reuid {NOBODY} --regid {NOBODY} --clear-groups"

@@ -61,6 +61,7 @@ def test_a_way_back_never_waits_for_the_outgoing_migration(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_many_trees_and_defects_never_lose_the_way_back():
     seen = play([*range(1, 151), 8421500])  # in the last one, nothing retries the old migration
 

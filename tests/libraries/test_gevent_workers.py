@@ -180,6 +180,7 @@ def block(head, body):
 
 
 @pytest.mark.parametrize("options", ["", "thread=False"])
+@pytest.mark.sampled(2)
 def test_servers_under_otp_start(tmp_path, options):
     head = "import app, otp\nwith otp.start(otp.load('tree.yaml')) as node:"
     assert "MonkeyPatchWarning" not in run(tmp_path, block(head, CALLS), options)
@@ -208,6 +209,7 @@ try:
 
 
 @pytest.mark.parametrize("option", ["", "initializer=prepare", "preload=['app']"])
+@pytest.mark.sampled(3)
 def test_an_executor_with_functions_of_a_patching_module(tmp_path, option):
     executor = f"otp.Executor(1, call_timeout={HANG_SECONDS}, {option})"
     head = f"from app import *\nwith {executor} as executor:"
@@ -247,6 +249,7 @@ def check_probe(folder, expected, at_import="", in_init=""):
         ("patch_all(aggressive=False)", "runs_in_waits"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_a_patch_that_keeps_epoll_is_shared(tmp_path, patch, expected):
     check_probe(tmp_path, f"is_shared patches_others {expected}", at_import=f"monkey.{patch}")
 

@@ -44,6 +44,7 @@ assert error.reason == otp.Reason("crash", "why")
 
 @pytest.mark.long
 @pytest.mark.parametrize("module", sorted({*otp._MODULE_OF.values(), "aio", "sys"}))
+@pytest.mark.sampled(3)
 def test_any_public_name_can_be_the_first_that_a_program_uses(module):
     name = next((name for name, home in otp._MODULE_OF.items() if home == module), module)
 

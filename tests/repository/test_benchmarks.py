@@ -430,6 +430,7 @@ def test_durable_actors_skip_a_peer_that_is_not_installed(part, monkeypatch) -> 
         ("kills", "etcd", "<= 0.2 x"),
     ],
 )
+@pytest.mark.sampled(4)
 def test_each_part_for_durable_actors_has_a_row(part, program, target, monkeypatch) -> None:
     if program and not all(map(shutil.which, program.split())):
         pytest.skip(f"needs these programs: {program}")
@@ -442,6 +443,7 @@ def test_each_part_for_durable_actors_has_a_row(part, program, target, monkeypat
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_rollback_out_of_a_crash_loop_is_measured_under_load() -> None:
     pytest.importorskip("gunicorn")
     duration, requests = deploys.crash_loop(quick=True)[1]
@@ -473,6 +475,7 @@ def test_only_a_program_must_lose_no_request_in_an_upgrade() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_program_loses_requests_in_a_restart_but_not_in_an_upgrade(monkeypatch) -> None:
     pytest.importorskip("gunicorn")
     monkeypatch.setattr(report, "_once", True)

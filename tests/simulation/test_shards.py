@@ -43,16 +43,16 @@ MOVES = (
 SEEDS_MAX = 400
 """Random runs that detect each broken rule. Most need fewer than twenty."""
 FIRST_SEEDS = {
-    "a repeated call does not say so": 23,
+    "a repeated call does not say so": 50,
     "the barrier leaves the changed rows behind": 92,
-    "the clock of the log runs during a method": 92,
+    "the clock of the log runs during a method": 294,
     "a session has no floor": 10,
     "reads without a confirmation": 8,
     "ordered calls do not wait for each other": 5,
     "a call that raises is thrown away": 3,
-    "a former writer saves an answer": 23,
+    "a former writer saves an answer": 82,
     "keeps its rows after Trimmed": 3,
-    "a writer spins while it has no room for a turn": 4,
+    "a writer spins while it has no room for a turn": 20,
 }
 """Seeds that detect the rarer ones. They only save time: if one fails to, all are tried."""
 QUICK = {

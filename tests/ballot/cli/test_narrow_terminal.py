@@ -59,6 +59,7 @@ def test_every_command_has_a_failing_call() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("command", commands())
+@pytest.mark.sampled(3)
 def test_a_failure_fits_the_terminal(command: str, tmp_path: Path) -> None:
     code, lines = on_terminal([*BALLOT, command, *FAILING[command].split()], COLUMNS, cwd=tmp_path)
 

@@ -22,6 +22,7 @@ def test_some_lies():
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(16))
+@pytest.mark.sampled(4)
 def test_many_lies(seed):
     assert holes(seed, 40) == []
 

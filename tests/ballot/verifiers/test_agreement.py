@@ -249,6 +249,7 @@ def test_both_correct_the_same_tied_motions(verdict):
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_signed_again", [False, True])
+@pytest.mark.sampled(2)
 def test_both_refuse_the_same_changes(verdict, is_signed_again):
     verdicts = Counter()
     for seed in range(150):

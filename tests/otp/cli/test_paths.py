@@ -89,6 +89,7 @@ def test_the_server_of_a_relay(kind: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [*KINDS, "{pid}"])
+@pytest.mark.sampled(3)
 def test_commands_for_a_node(kind: str, home: Path, otp_start: Start, otp_main: Command) -> None:
     node = otp_start(TREE, logs=otp.LogOptions())
     eventually(lambda: otp_main("logs", "app/server").stdout)

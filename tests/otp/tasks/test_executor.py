@@ -268,6 +268,7 @@ def test_one_running_call_can_be_killed(executor: otp.Executor, gate: Gate) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.sampled(3)
 def test_each_call_runs_once_while_processes_crash(
     executor: otp.Executor, tmp_path: Path, seed: int
 ) -> None:

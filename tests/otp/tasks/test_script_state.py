@@ -463,6 +463,7 @@ def run(program: str, how: str, folder: Path) -> subprocess.CompletedProcess[str
         for how in ("file", "stdin", "-c")
     ],
 )
+@pytest.mark.sampled(4)
 def test_functions_of_a_script_run_elsewhere_as_in_the_script(
     name: str, how: str, tmp_path: Path
 ) -> None:

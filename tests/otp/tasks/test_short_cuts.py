@@ -22,6 +22,7 @@ def observed(*arguments):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["script", "variables"])
+@pytest.mark.sampled(2)
 def test_a_program_observes_the_same_without_them(mode):
     lines, notices = observed(mode)
 

@@ -157,6 +157,7 @@ def run(folder, body, place):
         pytest.param(LAZY, id="lazy"),
     ],
 )
+@pytest.mark.sampled(4)
 def test_hints_reach_actors_durable_actors_and_executors(tmp_path, example, place):
     run(tmp_path, example + USE, place)
 

@@ -29,6 +29,7 @@ SECONDS_MAX = 600
 
 @pytest.mark.long
 @pytest.mark.parametrize("file", FILES)
+@pytest.mark.sampled(3)
 def test_under_gevent(file):
     command = ["-m", "gevent.monkey", "--module", "pytest", "-q", "-p", "no:cacheprovider"]
     command += ["-W", "ignore:This process:DeprecationWarning"]  # gevent forks for a subprocess

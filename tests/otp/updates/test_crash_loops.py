@@ -196,16 +196,11 @@ for strategy, health, fields in itertools.product(
 UPDATES = {"rollback": (requests.Rollback("end"), "v1"), "deploy": (requests.Deploy("end"), "v3")}
 
 
-def crash_loops():
-    """Yields all combinations. The half that CI runs has each pair of tree, fault and update."""
-    choices = (TREES, ("crash", "exit", "start"), UPDATES)
-    for case in itertools.product(*map(enumerate, choices)):
-        places, names = zip(*case, strict=True)
-        yield pytest.param(*names, marks=pytest.mark.very_long if sum(places) % 2 else ())
-
-
 @pytest.mark.long
-@pytest.mark.parametrize(("tree", "fault", "update"), [*crash_loops()])
+@pytest.mark.parametrize(
+    ("tree", "fault", "update"), [*itertools.product(TREES, ("crash", "exit", "start"), UPDATES)]
+)
+@pytest.mark.sampled(5)  # each tree has six cases, so CI meets every tree
 def test_the_update_succeeds_at_any_moment_of_a_crash_loop(tree, fault, update):
     request_, release = UPDATES[update]
     for events in [*range(14), *range(14, 80, 9)]:

@@ -165,6 +165,7 @@ def crash_and_cancel(reload):
 @pytest.mark.parametrize(
     "fault", [cancel, break_new_version, crash_newest, crash_all_on_trial, crash_and_cancel]
 )
+@pytest.mark.sampled(3)
 def test_the_tree_agrees_with_the_processes_after_a_fault_at_any_step(parallel, order, fault):
     update = UpdateConfig(order=order, stable_for=0.12)
     states = set()

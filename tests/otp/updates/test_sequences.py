@@ -172,6 +172,7 @@ CASES = [
         (crash_oldest, "done"),
     ],
 )
+@pytest.mark.sampled(3)
 def test_one_release_runs_after_a_fault_at_any_step(kind, strategy, fault, expected):
     states = set()
     for scenario in at_every_step(kind, strategy):
@@ -183,6 +184,7 @@ def test_one_release_runs_after_a_fault_at_any_step(kind, strategy, fault, expec
 @pytest.mark.long
 @pytest.mark.parametrize("strategy", ["one_for_one", "one_for_all"])
 @pytest.mark.parametrize("fault", [cancel, crash_newest, crash_oldest])
+@pytest.mark.sampled(3)
 def test_an_undo_survives_a_fault_at_any_step(strategy, fault):
     for events in itertools.count():
         scenario = Scenario("deploy", strategy)

@@ -38,6 +38,7 @@ def releases_at_the_end(node):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fields", [{}, {"replicas": 2}], ids=["replaced", "rebuilt"])
+@pytest.mark.sampled(3)
 def test_the_deploy_is_undone_at_the_limit(strategy, fields):
     node = held_up_deploy(strategy, **fields)
 

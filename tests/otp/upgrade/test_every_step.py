@@ -90,6 +90,7 @@ def test_an_event_has_its_usual_outcome_at_each_step(tree, event, course):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.sampled(4)
 def test_a_sample_of_seeded_trees(seed):
     assert run(seed, cases_max=12)[1] == []
 

@@ -25,6 +25,7 @@ def plants():
         ("late upgrade/upgrader.py:take_over", "old runs"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_an_exception_leaves_no_orphan_and_a_true_exit_code(plants, mistakes, plant, outcome):
     assert plants.outcome(plant) == (outcome, [])
     contained = mistakes.take()

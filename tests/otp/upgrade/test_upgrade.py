@@ -142,6 +142,7 @@ def test_an_installation_in_place_is_noted_and_applied(shop):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["init", "crash", "hang"])
+@pytest.mark.sampled(3)
 def test_a_failed_worker_brings_the_old_version_back(shop, fault):
     shop.python = shop.install("old", "1.0.0")
     before = shop.run(DB, WORKER, f"{{id: last, {SLEEP}}}")
@@ -174,6 +175,7 @@ def test_a_terminal_gets_the_layout_of_a_failure(shop):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["init", "hang"])
+@pytest.mark.sampled(2)
 def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
     shop.python = shop.install("same", "1.0.0")
     before = shop.run(DB, WORKER, f"{{id: last, {SLEEP}}}")
@@ -189,6 +191,7 @@ def test_without_a_way_back_only_the_failed_worker_stays_down(shop, fault):
 
 @pytest.mark.long
 @pytest.mark.parametrize("root", ["", "give_up: wait 0.2s", "max_restarts: 1"])
+@pytest.mark.sampled(3)
 def test_workers_that_start_in_neither_version_return_after_a_repair(shop, root):
     shop.write("app.py", APP.replace("is_new and ", ""))
     before = shop.run(DB, "{id: pool, start: 'app:Worker', pool: {size: 2}}", root=root)
@@ -226,6 +229,7 @@ ZYGOTE_DEATHS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("moment", ZYGOTE_DEATHS)
+@pytest.mark.sampled(2)
 def test_the_node_outlives_a_zygote_that_dies(shop, moment):
     shop.python = shop.install("old", "1.0.0")
     new = shop.install("new", "1.1.0")
@@ -254,6 +258,7 @@ def test_a_sigterm_after_the_last_round_of_the_old_version_stops_the_node(shop):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_program_that_dies_between_the_versions_does_not_count_as_kept(shop):
     shop.python = shop.install("old", "1.0.0")
     new = shop.install("new", "1.1.0")
@@ -324,6 +329,7 @@ def test_stopped_and_started_children_stay_so(shop):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_crash_loop_and_recycling_do_not_prevent_it(shop):
     loop = (
         "{id: loop, command: [sh, -c, 'echo >> tries; sleep 0.1; exit 1'], update: {stable_for: 0}}"
@@ -412,6 +418,7 @@ def begin_slow_upgrade(shop, *children):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_program_that_is_stopped_during_an_upgrade_really_stops(shop):
     with begin_slow_upgrade(shop, f"{{id: data, children: [{TRAPS_TERM}]}}") as command:
         shop.must("stop", "data/db")
@@ -439,6 +446,7 @@ SLOW_TO_STOP = "{id: worker, start: 'app:Worker', shutdown: 100}"
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_an_undone_upgrade_finishes_the_restart_of_a_group(shop):
     shop.python = shop.install("old", "1.0.0")
     shop.write("env", "WORD=stopped\n")
@@ -499,6 +507,7 @@ def test_the_rules_of_the_tree_apply_to_programs_that_die_meanwhile(shop):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_a_job_that_exceeds_its_time_meanwhile_has_failed(shop):
     polite = "command: [sh, -c, 'trap \"exit 0\" TERM; sleep 600 & wait']"
     shop.run(f"{{id: job, {polite}, schedule: '0 0 1 1 *', run_timeout: 5s}}", SLOW_TO_STOP)
@@ -513,6 +522,7 @@ def test_a_job_that_exceeds_its_time_meanwhile_has_failed(shop):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_an_essential_program_that_ends_meanwhile_stops_the_node(shop):
     before = shop.run(f"{{id: main, {SLEEP}, restart: never, essential: true}}", SLOW_TO_STOP)
 
@@ -544,6 +554,7 @@ def test_a_client_of_a_server_on_demand_waits_for_the_next_version(shop):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [SLEEP, f"children: [{DB}]"], ids=["program", "group"])
+@pytest.mark.sampled(2)
 def test_the_way_back_keeps_the_stops_and_starts_of_the_new_version(shop, kind):
     later = f"{{id: later, {kind}, autostart: false}}"
     with begin_slow_upgrade(shop, f"{{id: data, children: [{DB}, {later}]}}") as command:
@@ -560,6 +571,7 @@ def test_the_way_back_keeps_the_stops_and_starts_of_the_new_version(shop, kind):
 
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["{}", "{{id: group, children: [{}]}}"], ids=["root", "group"])
+@pytest.mark.very_long
 def test_a_transient_program_that_finishes_meanwhile_does_not_run_again(shop, place):
     script = "echo ran >> ran; until [ -e held ]; do sleep 0.1; done"
     once = f"{{id: once, command: [sh, -c, '{script}'], restart: transient}}"
@@ -574,6 +586,7 @@ def test_a_transient_program_that_finishes_meanwhile_does_not_run_again(shop, pl
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_the_way_back_stops_a_program_that_was_added_meanwhile(shop):
     with begin_slow_upgrade(shop, DB, "{id: extra, children: []}") as command:
         rows = shop.rows()

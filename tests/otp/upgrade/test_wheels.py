@@ -134,6 +134,7 @@ def check_that_the_versions_differ(first, later):
 
 
 @pytest.mark.parametrize("where", ["in place", "another Python"])
+@pytest.mark.sampled(2)
 def test_the_tree_of_the_guide_is_upgraded_under_load(where, wheels, database, machine):
     first_wheel, later_wheel = wheels
     home, port = machine.folder, ports_in_a_row(1)

@@ -39,6 +39,7 @@ def after_audit(browser, path):
 
 
 @pytest.mark.parametrize("secret", ["1", ""])
+@pytest.mark.sampled(2)
 def test_sites_refuse_a_log_with_a_hidden_voter(cluster, secret, monkeypatch):
     monkeypatch.setattr(commands, "decide", lying)  # only writers use it: the sites are honest
     ann = Browser(cluster, "NY", officer(cluster, "Ann", "NY"))

@@ -40,6 +40,7 @@ def release(project, name, revisions):
 
 
 @pytest.mark.parametrize("forgets", [False, True])
+@pytest.mark.sampled(2)
 def test_the_guides_tree_boots_after_a_rollback_past_a_migration(project, forgets):
     release(project, "1", "a")
     (project.folder / "current").symlink_to("releases/1")

@@ -100,6 +100,7 @@ def test_rollbacks_go_through_the_nodes_own_history_and_then_the_remembered_one(
 
 @long
 @pytest.mark.parametrize("broken", ["import", "start", "foreground", "tree", "deleted"])
+@pytest.mark.sampled(3)
 def test_a_release_that_keeps_the_node_from_starting_is_rolled_back_offline(project, broken):
     deploy_up_to(project, 2, MODEL)
     assert "a node is running" in project.otp("rollback", "--offline").stderr
@@ -234,6 +235,7 @@ def test_only_a_request_by_name_runs_the_old_migration(project):
 
 @long
 @pytest.mark.parametrize("ending", ["restart", "start", "deploy"])
+@pytest.mark.sampled(3)
 def test_the_note_follows_an_undo_and_survives_a_boot(project, ending):
     deploy_up_to(project, 1, MIGRATE, MODEL, **RETRIES)
     undone = project.deploy(release(project, 2, BROKEN_MODEL))
@@ -303,6 +305,7 @@ def test_no_migrate_deploys_an_old_folder_and_runs_no_added_or_changed_migration
 
 @long
 @pytest.mark.parametrize("parallel", [False, True])
+@pytest.mark.sampled(2)
 def test_no_migrate_starts_the_children_that_wait_for_a_failing_migration(project, parallel):
     model = MODEL | {"depends_on": ["migrate", "second"]} if parallel else MODEL
     second = MIGRATE | {"id": "second", "command": ["sh", "-c", "echo second >> ../../runs"]}

@@ -29,5 +29,6 @@ def test_files_that_change_in_place_under_load_and_kills(otp_disk_path):
     play(otp_disk_path, 2, STEPS[:4], in_place=True)
 
 
+@pytest.mark.very_long
 def test_the_messages_lead_back_from_broken_releases_and_restarts():
     play_broken(seed=1, steps=10)

@@ -51,6 +51,7 @@ def run_second_release(project, root, probe="liveness"):
         ("ready", ["rollback"], "1"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_the_advice_names_the_link_and_leads_to_a_good_release(
     project, tmp_path, probe, words, goal
 ):
@@ -81,6 +82,7 @@ def test_the_advice_names_the_link_and_leads_to_a_good_release(
         ("liveness", "1/crashes 2/crashes"),
     ],
 )
+@pytest.mark.sampled(3)
 def test_other_failures_of_a_rollback_do_not_blame_the_link(project, probe, files):
     run_second_release(project, ".", probe)
     for name in files.split():

@@ -134,6 +134,7 @@ def test_a_first_ballot_after_the_close_does_not_count(member):
 
 
 @ALL_KINDS
+@pytest.mark.sampled(3)
 def test_a_change_after_the_close_leaves_the_earlier_ballot(member):
     first = number(member.cast("yes"))
     page = member.check("no")
@@ -149,6 +150,7 @@ def test_a_change_after_the_close_leaves_the_earlier_ballot(member):
 
 
 @kinds("secret", "no scripts")
+@pytest.mark.sampled(2)
 def test_the_ballot_of_a_replaced_link_does_not_count(member):
     member.cast("yes")
     page = member.check("no")
@@ -166,11 +168,13 @@ def test_the_ballot_of_a_replaced_link_does_not_count(member):
 
 
 @kinds("secret", "no scripts")
+@pytest.mark.sampled(2)
 def test_the_page_names_the_questions_that_did_not_take_the_ballot(member):
     page = member.check("yes")
     member.vote.must(member.vote.keys[0], InvalidateElection, reason="Wrong wording")
     step(page, texts.CAST, PARTLY.heading)
     expect(page.locator(".outcomes li")).to_contain_text([REFUSED.heading, COUNTS.heading])
+    expect(page.get_by_role("alert")).to_contain_text(REFUSED.heading)
     assert_forgotten(page)
     cast = number(page)
     skip_pause(page)
@@ -295,6 +299,7 @@ def test_tabs_without_a_valid_code_forget_their_choices(member):
 @pytest.mark.parametrize(
     ("member", "is_typed"), [("secret", False), ("named", True)], indirect=["member"]
 )
+@pytest.mark.sampled(2)
 def test_a_ballot_from_another_site_is_not_called_earlier(member, is_typed):
     page = member.context.new_page()
     load(page, member.address if is_typed else f"{member.address}#{member.code}")
@@ -313,6 +318,7 @@ def test_a_ballot_from_another_site_is_not_called_earlier(member, is_typed):
 @pytest.mark.parametrize(
     ("member", "then"), [("secret", "reload"), ("named", "send again")], indirect=["member"]
 )
+@pytest.mark.sampled(2)
 def test_the_successor_of_an_unanswered_ballot_is_not_called_earlier(member, then):
     page = member.check("yes")
     with bad_gateway(page, arrives=True):
@@ -345,6 +351,7 @@ def test_choices_made_after_an_unanswered_ballot_stay(member):
 @pytest.mark.parametrize(
     ("member", "then"), [("secret", "send again"), ("named", "arrives")], indirect=["member"]
 )
+@pytest.mark.sampled(2)
 def test_the_page_finds_out_that_a_ballot_has_not_arrived(member, then):
     page = member.check("yes")
     with bad_gateway(page, arrives=False):
@@ -423,6 +430,7 @@ def test_another_language_continues_in_the_same_tab(member):
 
 
 @ALL_KINDS
+@pytest.mark.sampled(3)
 def test_choices_survive_a_refusal_because_of_another_device(member):
     page = member.check("yes")
     other = number(member.elsewhere().cast("no"))

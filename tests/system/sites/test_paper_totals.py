@@ -26,6 +26,7 @@ NOTE = "Paper ballots entered as totals, excluding blank and invalid ones: 4."
 @pytest.mark.long
 @IN_MEMORY
 @pytest.mark.parametrize("secret", ["", "1"])
+@pytest.mark.sampled(2)
 def test_totals_from_the_desk_to_the_verified_export(board, tmp_path, secret):
     path = board.vote("Meeting", MEMBERS, secret=secret, **QUESTIONS)
     key = path.removeprefix("/office/")

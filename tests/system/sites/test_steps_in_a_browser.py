@@ -113,6 +113,7 @@ def decide(tab, title, winner):
         form.get_by_role("button").click()
 
 
+@pytest.mark.sampled(2)
 def test_an_out_of_date_page_makes_no_question_final(cluster, browser, edition):
     club = tied(cluster, browser, "Mia")
     first, second, third = club.tab(), club.tab(), club.tab()
@@ -205,6 +206,7 @@ def test_a_step_whose_last_question_does_not_answer_is_finished_later(cluster, m
     assert "still being carried out" not in club.first.send(club.path).text
 
 
+@pytest.mark.sampled(2)
 def test_a_secret_vote_cannot_be_closed_with_four_ballots(cluster, browser, edition):
     closes = f"{datetime.now(UTC) + timedelta(days=1):%Y-%m-%dT%H:%M}"
     paper = {"secret": "1", "time_zone": "UTC", "closes": closes, **MOTIONS}
@@ -244,6 +246,7 @@ def chosen(club, number):
     return {f"member{number}": re.search(rf'name="member{number}" value="(\w+)"', page)[1]}
 
 
+@pytest.mark.sampled(2)
 def test_no_removal_leaves_a_secret_vote_with_four_members(cluster, browser, edition):
     club = Club(cluster, browser, ["Mia", "Max"], 6, secret="1", **MOTIONS)
     mia = club.tab(page="/members")

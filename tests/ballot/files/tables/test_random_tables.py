@@ -27,8 +27,8 @@ def is_right(result, table):
     "seeds",
     [
         range(40),
-        pytest.param(range(40, 400), marks=pytest.mark.long),
-        pytest.param(range(400, 3_000), marks=VERY_LONG),
+        pytest.param(range(40, 150), marks=pytest.mark.long),
+        pytest.param(range(150, 3_000), marks=VERY_LONG),
     ],
 )
 def test_no_random_table_names_a_wrong_winner(tmp_path, make, seeds):

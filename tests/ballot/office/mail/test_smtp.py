@@ -428,6 +428,7 @@ MOMENTS = random.Random(7).sample(range(1, 91), 12)
     "commands",
     [3 * 17, *(pytest.param(moment, marks=pytest.mark.long) for moment in MOMENTS)],
 )
+@pytest.mark.sampled(4)
 def test_after_a_kill_nobody_is_left_out_and_one_at_most_gets_a_copy(tmp_path, commands):
     store = store_with(tmp_path, *(member(number) for number in range(1, 31)))
     invite(store)

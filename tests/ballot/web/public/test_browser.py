@@ -38,6 +38,7 @@ def opened(browser: Browser, html: str, width: int, scheme: Scheme, **options: A
     ("name", "width", "scheme"),
     [(name, *look) for look in ((PHONE, "light"), (DESKTOP, "dark")) for name in results.ELECTIONS],
 )
+@pytest.mark.sampled(3)
 def test_axe_finds_no_violation_and_only_boxes_scroll_sideways(
     browser: Browser, name: str, width: int, scheme: Scheme
 ) -> None:

@@ -263,6 +263,7 @@ def site(browser: Browser) -> Iterator[tuple[Page, Answers]]:
 @pytest.mark.parametrize(
     "script", ["", pytest.param("delete window.XMLHttpRequest", marks=pytest.mark.long)]
 )
+@pytest.mark.sampled(2)
 def test_the_next_link_in_the_same_tab_votes_with_its_own_code(
     site: tuple[Page, Answers], script: str
 ) -> None:
@@ -385,6 +386,7 @@ MISSING = (
         *(pytest.param(f"delete {name}", id=name, marks=pytest.mark.long) for name in MISSING),
     ],
 )
+@pytest.mark.sampled(4)
 def test_members_vote_whatever_their_browser_lacks(site: tuple[Page, Answers], script: str) -> None:
     page, answers = site
     page.add_init_script(script)

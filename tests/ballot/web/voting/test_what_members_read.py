@@ -43,6 +43,7 @@ def test_the_local_time_is_added_if_it_differs(browser, address, zone, parts):
         assert all(part in line.inner_text() for part in parts)
 
 
+@pytest.mark.very_long
 def test_firefox_adds_the_local_time(address, monkeypatch):
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     with firefox() as driver:
