@@ -13,6 +13,7 @@ import errno
 import io
 import os
 import stat
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO
@@ -133,7 +134,8 @@ def sync_output(file: BinaryIO) -> None:
         descriptor = file.fileno()
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
             _sync_if_supported(descriptor)
-            sync_name(os.readlink(f"/proc/self/fd/{descriptor}"))
+            if sys.platform == "linux":  # other systems do not tell the file's name there
+                sync_name(os.readlink(f"/proc/self/fd/{descriptor}"))
 
 
 def make_folder(path: AnyPath, *, mode: int = 0o700, parents_mode: int = 0o700) -> None:
