@@ -7,7 +7,14 @@ from tests.compat.sandbox import sandbox
 
 @pytest.fixture
 def data(archive):
-    """A copy of the archive's content, which the test may change."""
+    """A copy of the archive's content, which the test may change.
+
+    A maker can stand in for an archive, so that a check runs before any release has its data.
+    """
     with sandbox() as folder:
-        subprocess.run(["tar", "-xJf", archive, "--no-same-owner", "-C", folder], check=True)
+        if callable(archive):
+            archive(folder / "made")
+            (folder / "made").rename(folder / "data")  # an archive opens at another path, too
+        else:
+            subprocess.run(["tar", "-xJf", archive, "--no-same-owner", "-C", folder], check=True)
         yield folder / "data"

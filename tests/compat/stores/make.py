@@ -15,8 +15,10 @@ from tests.compat.stores.jobs import make_jobs
 from tests.compat.stores.lasting_logs import make_lasting_logs
 from tests.compat.stores.leases import make_leases
 from tests.compat.stores.market import make_market
+from tests.compat.stores.named_jobs import make_named_jobs
 from tests.compat.stores.nodes import wait_until
 from tests.compat.stores.release_folders import make_release_folders
+from tests.compat.stores.secret_server import make_secret_server
 from tests.compat.stores.server import make_servers
 
 
@@ -30,6 +32,8 @@ def make(target: Path) -> None:
         make_leases(data / "leases")
         make_release_folders(data / "release-folders")
         make_lasting_logs(data / "lasting-logs")
+        make_named_jobs(data / "named-jobs")
+        make_secret_server(data / "secret-server")
         final = make_servers(data)
         (data / "stores.json").write_text(json.dumps({"final": final}))
         wait_until(missed)  # the tests expect a job that was due while no node ran
