@@ -148,6 +148,9 @@ def test_a_waiting_reader_and_an_orderly_exit_get_no_such_line(run):
         queue, lock = shared.Queue(), shared.Lock()
         with queue._rlock, Executor(1, max_tasks_per_child=1) as pool:
             crash(pool)
+            call(pool, int)
+            while pool._ProcessPoolExecutor__engine._locks.held_since:  # until it has seen it free
+                time.sleep(0.005)
             with lock:
                 assert call(pool, os.getpid) != call(pool, os.getpid)
     """)
