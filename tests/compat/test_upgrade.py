@@ -96,6 +96,8 @@ def test_a_check_can_be_added_only_after_the_upgrade(shop):
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can start another user")
 @pytest.mark.parametrize("is_in_place", [True, False], ids=["in place", "new environment"])
 @pytest.mark.parametrize("inherits", ["true", "false"])
+@pytest.mark.long
+@pytest.mark.sampled(3)
 def test_a_child_with_another_user_must_state_inherit_env(shop, monkeypatch, inherits, is_in_place):
     web = "{id: web, command: [sleep, '600'], user: '65534', cwd: /, replicas: 2%s}"
     monkeypatch.setenv("DATABASE", "secret")

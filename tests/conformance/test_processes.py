@@ -72,6 +72,7 @@ def test_our_scenarios_without_processes_and_with(scenario: Scenario, world: Pro
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_recorded_scenarios_on_processes() -> None:
     scenarios = [
         scenario

@@ -24,6 +24,7 @@ def test_the_node_survives_behind_a_boundary_and_names_the_cause_of_a_crash():
 
 @pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed")
 @pytest.mark.parametrize("case", ["node socketpair ENFILE", "zygote epoll_ctl ENOMEM"])
+@pytest.mark.sampled(2)
 def test_a_failing_system_call_is_survived(case):
     assert fail_system_call(*case.split()).startswith("survived")
 

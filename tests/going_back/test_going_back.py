@@ -122,6 +122,7 @@ def sleep_through_run(update, path, seconds):
         (Update, "wake_soon", ignore, "nobody has woken"),
     ],
 )
+@pytest.mark.very_long
 def test_the_judge_notices_a_dead_end(monkeypatch, owner, name, mistake, problem):
     monkeypatch.setattr(owner, name, mistake)
 

@@ -47,6 +47,7 @@ PRE_RELEASE = Check(
         Step("properties", "make test-long ARGS='-m hypothesis'", minutes_max=120),
         Step("shop", ".venv/bin/python -m tests.shop --seed 4 --minutes 1", minutes_max=15),
         Step("failures", ".venv/bin/python -m tests.failures", minutes_max=90),
+        Step("test-otp-only", "make test-otp-only", minutes_max=15),
         Step("test-lowest", "make test-lowest", minutes_max=45),
         Step("test-python", "make test-python", minutes_max=60),
         Step("test-libraries", "make test-libraries", minutes_max=120),

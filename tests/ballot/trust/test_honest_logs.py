@@ -83,6 +83,7 @@ def test_elections_without_officers(roll, seed):
 
 
 @pytest.mark.long
+@pytest.mark.very_long
 def test_these_logs_have_all_kinds_of_events():
     missing = {*get_args(m.Event)}
     for seed in range(2_000):  # few busy votes reach their end, where ties and skips are

@@ -289,6 +289,7 @@ def export_with(*words, is_new=False):
     ],
     ids=["secret", "paper totals", "by share"],
 )
+@pytest.mark.sampled(2)
 def test_an_edit_fails_or_warns_or_changes_only_unsigned_lines(
     words, tmp_path, capsys, monkeypatch
 ):

@@ -60,6 +60,8 @@ def test_elections_continue_from_the_saved_copies(data, expected, mail_server):
             check(f"result of {key} after another start", other_result, cluster, key, result)
 
 
+@pytest.mark.long
+@pytest.mark.sampled(5)
 def test_elections_are_recovered_from_the_journals(data, expected):
     """Only journals and the record store are left, as after a power failure with copies in RAM."""
     shutil.rmtree(data / "cluster" / "copies")

@@ -25,12 +25,16 @@ def patients(archive):
     ("folder", "names"), [("one", "a"), ("three", "abc")], ids=["one", "three"]
 )
 @pytest.mark.parametrize("archive", archives("-stores", since="741cc1c4"))
+@pytest.mark.long
+@pytest.mark.sampled(3)
 def test_the_folders_of_copies_open(data, patients, folder, names):
     with bank(data / folder, names, patients) as node:
         check(node, patients)
 
 
 @pytest.mark.parametrize("archive", archives("-stores", since="741cc1c4"))
+@pytest.mark.long
+@pytest.mark.sampled(3)
 def test_an_export_is_imported(data, patients):
     with bank(data / "imported", "a", patients) as node:
         durable("accounts", "--import", data / "export.jsonl")
@@ -40,6 +44,8 @@ def test_an_export_is_imported(data, patients):
 
 
 @pytest.mark.parametrize("archive", archives("-stores", since="6158690a"))
+@pytest.mark.long
+@pytest.mark.sampled(5)
 def test_a_backup_is_restored(data, patients):
     with bank(data / "from-backup", "a", patients) as node:
         durable("--restore", data / "backup.zip")

@@ -15,12 +15,16 @@ def test_the_folder_opens(data):
 
 
 @pytest.mark.parametrize("archive", archives("-stores", since="741cc1c4"))
+@pytest.mark.long
+@pytest.mark.sampled(3)
 def test_a_backup_is_restored(data):
     with Club(data / "restored", "--restore", str(data / "votes.backup")) as club:
         check_votes(club, data)
 
 
 @pytest.mark.parametrize("archive", archives("-stores", since="6158690a"))
+@pytest.mark.long
+@pytest.mark.sampled(5)
 def test_an_earlier_restore_stays_in_the_signed_export(data):
     with Club(data / "restored-earlier") as club:
         club.download(data / "now.zip")

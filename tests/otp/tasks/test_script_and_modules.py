@@ -364,6 +364,7 @@ def run_with_modules(program: str, folder: Path, how: str = "file") -> list[str]
     "name",
     [pytest.param(name, marks=() if name in QUICK else pytest.mark.long) for name in PROGRAMS],
 )
+@pytest.mark.sampled(2)
 def test_a_worker_gets_the_result_of_a_direct_call(name: str, tmp_path: Path) -> None:
     assert run_with_modules(PROGRAMS[name], tmp_path) == []
 

@@ -287,6 +287,7 @@ def test_a_site_reads_another_copy_while_the_node_of_its_own_is_down(
         pytest.param(DESKTOP, "light", marks=pytest.mark.very_long),
     ],
 )
+@pytest.mark.sampled(2)
 def test_pages_are_readable_for_everybody(
     cluster: AnyCluster, browser: Browser, width: int, scheme: Any
 ) -> None:

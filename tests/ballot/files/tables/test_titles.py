@@ -63,7 +63,10 @@ def assert_titles_change_nothing(load, text, method, titles=TITLES):
         assert outcome(load, titled, method) == expected, titled
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 200), marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "seeds",
+    [range(4), pytest.param(range(4, 200), marks=[pytest.mark.long, pytest.mark.very_long])],
+)
 def test_titles_change_no_random_table(load, seeds):
     for table in map(random_table, seeds):
         # Nothing but rankings below a line of names: with a title, that line can be a ballot.

@@ -90,6 +90,7 @@ def test_one_of_three_copies_answers_nothing(otp_start, folder):
 
 @pytest.mark.long
 @pytest.mark.parametrize("damage", ["lost folder", "damaged log", "only behind"])
+@pytest.mark.sampled(2)
 def test_a_copy_is_filled_again_from_a_trimmed_log(otp_start, folder, damage):
     def size(name):
         return nodes.running[name].get_state("accounts/0", timeout=WAIT_SECONDS)
