@@ -66,7 +66,6 @@ def run(python, *words, code=0):
 @pytest.mark.long
 @pytest.mark.parametrize("system", ["native", *OTHERS[1:]])  # macOS has all that Windows has
 @pytest.mark.parametrize("name", NAMES["CASES"])
-@pytest.mark.sampled(3)
 def test_a_common_promise(python, name):
     output = run(python, PROGRAM, name)
 

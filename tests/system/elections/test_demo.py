@@ -62,7 +62,6 @@ def copies(tmp_path: Path) -> list[Path]:
     return list((tmp_path / "ram").glob("*/*/demo~*"))
 
 
-@pytest.mark.very_long
 def test_two_demos_at_the_same_time_both_pass(tmp_path: Path) -> None:
     options = ["--ballots", "200", "--kills", "writer"]
     demos = [start_as_it_is(tmp_path, *options) for _ in range(2)]
