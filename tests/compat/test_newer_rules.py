@@ -11,7 +11,7 @@ from ballot.cluster.versions import upgrade_first
 from ballot.election import messages as m
 from ballot.files.export.folder import load
 from tests.compat.stores.nodes import wait_for
-from tests.compat.stores.server import PASSPHRASE, Club
+from tests.compat.stores.server import PASSPHRASE, Club, back_up
 from tests.otp.programs import run_python
 from tests.support.earlier import PREVIOUS_RELEASE, ROOT, code_of, git
 from tests.system.elections.clusters import SECONDS_MAX, ballot
@@ -62,9 +62,7 @@ def saved(tmp_path_factory):
             for kind in ("export.zip", "vote.zip"):
                 download(club, f"api/elections/{key}/{kind}", folder / f"{name}-{kind}")
 
-        words = ("-m", "ballot", "backup", str(folder / "backup"), "--run-dir", str(club.run_dir))
-        done = run_python(*words, input=PASSPHRASE, start_new_session=True, timeout=SECONDS_MAX)
-        assert done.returncode == 0, done.stderr
+        back_up(club, folder / "backup")
     return folder
 
 

@@ -15,9 +15,10 @@ import pytest
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     seen = Counter[str]()
     for item in items:
-        mark = item.get_closest_marker("sampled")
+        if not (mark := item.get_closest_marker("sampled")):
+            continue
         marks = {each.name for each in item.iter_markers()}
-        if mark and "long" in marks and not marks & {"very_long", "same_formats"}:
+        if "long" in marks and not marks & {"very_long", "same_formats"}:
             test = item.nodeid.partition("[")[0]
             if seen[test] % mark.args[0]:
                 item.add_marker(pytest.mark.very_long)

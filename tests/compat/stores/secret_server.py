@@ -3,12 +3,11 @@
 import json
 from pathlib import Path
 
-from tests.compat.stores.nodes import SECONDS_MAX
-from tests.otp.programs import run_python
+from tests.compat.stores.server import back_up
 from tests.system.server.servers import CODE, Server
 from tests.system.server.test_backup_journey import act, sealed
 from tests.system.visitors import waits
-from tests.system.visitors.officers import PHRASE, Browser
+from tests.system.visitors.officers import Browser
 from tests.system.visitors.secret_votes import SecretVote
 
 YES, NO = [[1, 0, 0]], [[0, 1, 0]]
@@ -24,10 +23,7 @@ def make_secret_server(folder: Path) -> None:
         waits.keys_exchanged(server, [key])
         act(ann, path, "open")
         SecretVote.of_officers(server, key, codes=codes[:3]).cast(YES)
-        words = ("-m", "ballot", "backup", folder / "votes.backup", "--dir", server.run_dir)
-        # Without a terminal, the passphrase comes from the standard input.
-        done = run_python(*words, input=PHRASE, start_new_session=True, timeout=SECONDS_MAX)
-        assert done.returncode == 0, done.stderr
+        back_up(server, folder / "votes.backup")
     (folder / "votes.log").unlink()
     vote = {"link": link, "path": path, "key": key, "codes": codes[3:]}
     (folder / "vote.json").write_text(json.dumps(vote))

@@ -57,6 +57,13 @@ class Club(Server):
         wait_for(count_restores, 1)
 
 
+def back_up(server: Server, file: Path | str) -> None:
+    words = ("-m", "ballot", "backup", str(file), "--run-dir", str(server.run_dir))
+    # Without a terminal, the passphrase comes from the standard input.
+    done = run_python(*words, input=PASSPHRASE, start_new_session=True, timeout=SECONDS_MAX)
+    assert done.returncode == 0, done.stderr
+
+
 def signed_restores(file: Path) -> list[object]:
     done = ballot("verify", str(file), "--fingerprints", str(file.with_name("server.txt")))
     assert done.returncode == 0, done.stdout + done.stderr
@@ -79,10 +86,7 @@ def make_servers(data: Path) -> dict[str, object]:
         club.command("close", "club/final")
         club.command("certify", "club/final")
         final = club.result("club/final")
-        words = ("-m", "ballot", "backup", backup, "--run-dir", str(club.run_dir))
-        # Without a terminal, the passphrase comes from the standard input.
-        done = run_python(*words, input=PASSPHRASE, start_new_session=True, timeout=SECONDS_MAX)
-        assert done.returncode == 0, done.stderr
+        back_up(club, backup)
     with Club(data / "restored-earlier", "--restore", backup) as club:
         club.command("close", "club/open")
         club.command("certify", "club/open")

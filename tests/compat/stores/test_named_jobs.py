@@ -3,7 +3,8 @@
 import pytest
 
 from tests.compat.releases import archives
-from tests.compat.stores.named_jobs import PAINTERS, durable, make_named_jobs, order, studio
+from tests.compat.stores.market import durable
+from tests.compat.stores.named_jobs import PAINTERS, make_named_jobs, order, studio
 from tests.compat.stores.nodes import wait_for
 
 

@@ -6,9 +6,10 @@ import pytest
 
 from tests.compat.releases import archives
 from tests.compat.stores.secret_server import NO, make_secret_server
+from tests.compat.stores.server import PASSPHRASE
 from tests.system.server.servers import CODE, Server
 from tests.system.server.test_backup_journey import act
-from tests.system.visitors.officers import PHRASE, Browser
+from tests.system.visitors.officers import Browser
 from tests.system.visitors.secret_votes import SecretVote
 
 
@@ -39,7 +40,7 @@ def test_a_moved_server_finds_its_key_folder(folder, vote):
 
 def test_the_link_of_an_officer_unlocks_the_restored_backup(folder, vote):
     restore = ("--restore", str(folder / "votes.backup"))
-    with Server(folder / "restored", *restore, typed=PHRASE) as server:
+    with Server(folder / "restored", *restore, typed=PASSPHRASE) as server:
         finish(server, vote)
 
 
