@@ -18,7 +18,7 @@ DEMO := .venv/.installed-$(if $(findstring --play,$(ARGS)),play,demo)
 # jobs than there are cores. Long ones start whole clusters, and get one job for each core.
 JOBS ?= $(shell expr $$(nproc) + 1)
 ifeq ($(origin JOBS),file)
-test-long test-compat soak: JOBS = $(shell nproc)
+test-long test-compat: JOBS = $(shell nproc)
 endif
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
 # With ALL=1, `make test-compat` opens every archive, and not just one of each format.
@@ -32,28 +32,6 @@ SEEDS ?= 2000
 SHARD_SEEDS ?= $(shell expr \( $(SEEDS) + 3 \) / 4)
 # The first seed of the simulator. `make soak` draws one for all its runs, unless you set it.
 SEED ?=
-# How long `make soak` runs each of the fuzzer, the shop and the chaos runs.
-SOAK_MINUTES ?= 5
-# The network between the machines of its chaos runs. If it is empty, there is no delay or loss.
-SOAK_LINKS ?= --round-trip 80 --jitter 20 --loss 1
-# How many random votes `make soak` compares with the rules of the manual.
-SOAK_VOTES ?= 100000
-# How many random deploys, rollbacks and kills `make soak` carries out.
-SOAK_DEPLOYS ?= 150
-# How many upgrades it disturbs with a kill.
-SOAK_UPGRADES ?= 200
-# How many simulated projects with broken releases it leads back to their last good release.
-SOAK_WAYS_BACK ?= 2000
-# How many steps with random commits `make soak` compares with a fresh Python, in each mode.
-SOAK_COMMITS ?= 500
-# How many random classes `make soak` calls both directly and through a handle.
-SOAK_CLASSES ?= 2000
-# How many random scripts of each kind it runs with `otp.Executor` and with the standard pool.
-SOAK_SCRIPTS ?= 200
-# How many random setups of logging it runs with `otp.Executor` and in one process.
-SOAK_LOG_SETUPS ?= 500
-# With STRICT=1, `make soak` fails if it has to skip a chaos run.
-STRICT :=
 # The files or folders in which `make mutants` plants bugs. ARGS=--help lists its options.
 MODULE :=
 # Containers often set it. Without compiled files, each process of a test would compile all modules
@@ -230,46 +208,8 @@ test-server: $(READY)
 test-kubernetes: $(READY)
 	$(BIN)/python -m tests.kubernetes $(ARGS)
 
-# A failure does not stop the later runs. The chaos run exits with 77 where it is not permitted.
 soak: $(READY)
-	@seed=$(or $(SEED),$$($(BIN)/python -c 'import secrets; print(secrets.randbelow(10**9))')); \
-	echo "seed $$seed"; failed=; skipped=; \
-	$(PYTEST) -m hypothesis --hypothesis-profile thorough --hypothesis-seed $$seed $(ARGS) \
-		|| failed="$$failed properties"; \
-	$(BIN)/python -m tests.ballot.oracle.random_votes --seed $$seed --votes $(SOAK_VOTES) \
-		|| failed="$$failed votes"; \
-	$(BIN)/python -m tests.differential --seed $$seed --classes $(SOAK_CLASSES) \
-		|| failed="$$failed classes"; \
-	$(BIN)/python -m tests.differential.scripts --seed $$seed --scripts $(SOAK_SCRIPTS) \
-		|| failed="$$failed scripts"; \
-	$(BIN)/python -m tests.differential.top_levels --seed $$seed --scripts $(SOAK_SCRIPTS) \
-		|| failed="$$failed top-levels"; \
-	$(BIN)/python -m tests.differential.logs --seed $$seed --setups $(SOAK_LOG_SETUPS) \
-		|| failed="$$failed logs"; \
-	$(BIN)/python -m tests.system.releases.random_deploys --seed $$seed --steps $(SOAK_DEPLOYS) \
-		|| failed="$$failed deploys"; \
-	$(BIN)/python -m tests.going_back --seed $$seed --seeds $(SOAK_WAYS_BACK) \
-		|| failed="$$failed going-back"; \
-	$(BIN)/python -m tests.system.releases.random_commits --seed $$seed --steps $(SOAK_COMMITS) \
-		|| failed="$$failed commits"; \
-	$(BIN)/python -m tests.otp.upgrade.random_kills --seed $$seed --kills $(SOAK_UPGRADES) \
-		|| failed="$$failed upgrade-kills"; \
-	$(BIN)/python -m tests.otp.upgrade.every_step --seed $$seed || failed="$$failed upgrade-steps"; \
-	$(BIN)/python -m tests.otp.upgrade.planted_exceptions || failed="$$failed upgrade-exceptions"; \
-	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
-	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
-		|| failed="$$failed fuzzer"; \
-	$(BIN)/python -m tests.failures.readiness --seed $$seed --minutes $$((2 * $(SOAK_MINUTES))) \
-		|| failed="$$failed readiness"; \
-	$(BIN)/python -m tests.shop --seed $$seed --minutes $(SOAK_MINUTES) || failed="$$failed shop"; \
-	$(BIN)/python -m tests.chaos --seed $$seed --nodes 8 --minutes $(SOAK_MINUTES) $(SOAK_LINKS) \
-		|| { [ $$? -eq 77 ] && skipped="$$skipped chaos"; } || failed="$$failed chaos"; \
-	$(BIN)/python -m tests.chaos.durable --seed $$seed --minutes $(SOAK_MINUTES) $(SOAK_LINKS) \
-		|| { [ $$? -eq 77 ] && skipped="$$skipped durable-chaos"; } || failed="$$failed durable-chaos"; \
-	echo "failed:$${failed:- nothing}; to repeat this run: make soak SEED=$$seed"; \
-	[ -z "$$skipped" ] || echo "skipped:$$skipped (root or a program is missing; see above)"; \
-	[ -z "$$failed" ] || exit 1; \
-	[ -z "$(STRICT)" ] || [ -z "$$skipped" ] || exit 77
+	@$(BIN)/python -m tests.soak $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 # One file for all systems: --universal adds markers where versions differ.
 upgrade: $(READY)

@@ -26,7 +26,7 @@ MAKE_CANNOT_RUN = re.compile(rf"make: \*\*\* \[.*\] \w+ {CANNOT_RUN}")
 SKIPPED = re.compile(r"^SKIPPED \[(\d+)\] (?!.*got empty parameter set)", re.MULTILINE)
 """The test of a new format has no parameters until a release has recorded an archive with it."""
 NARROWING = re.compile(
-    r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|SOAK_\w+|PYTEST_ADDOPTS|FORCE_COLOR|PY_COLORS"
+    r"MAKE\w+|MFLAGS|(DURABLE_)?ARGS|(SHARD_)?SEEDS|PYTEST_ADDOPTS|FORCE_COLOR|PY_COLORS"
 )
 """Steps do not inherit these variables, with which they could pass without checking everything.
 Colours would hide the lines of skipped tests."""
@@ -198,13 +198,14 @@ def run_steps(check: Check, steps: Sequence[Step], root: Path, tree: Tree, lock:
 
 def print_table(check: Check, root: Path, commit: str) -> bool:
     """Returns whether all steps have passed."""
-    print(f"\n{'step':<16} {'result':<8} {'commit':<8} {'seconds':>7}")
+    width = max(16, *(len(step.name) for step in check.steps))
+    print(f"\n{'step':<{width}} {'result':<8} {'commit':<8} {'seconds':>7}")
     outcomes = []
     for step in check.steps:
         result = load(check, step, root, commit)
         seconds = "-" if result.seconds is None else result.seconds
-        row = f"{step.name:<16} {result.outcome:<8} {result.commit[:8] or '-':<8} {seconds:>7}"
-        print(f"{row}  {result.note}".rstrip())
+        row = f"{step.name:<{width}} {result.outcome:<8} {result.commit[:8] or '-':<8}"
+        print(f"{row} {seconds:>7}  {result.note}".rstrip())
         outcomes.append(result.outcome)
 
     counts = ", ".join(f"{outcomes.count(each)} {each}" for each in (PASSED, FAILED, NOT_RUN))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import soak
 from tests.compat.releases import releases
 from tests.release_check.runner import Check, Step
 
@@ -58,7 +59,7 @@ PRE_RELEASE = Check(
         Step("test-next", "make test-next", minutes_max=90),
         Step("test-server", "make test-server", minutes_max=120),
         Step("test-kubernetes", "make test-kubernetes", minutes_max=120),
-        Step("soak", "make soak STRICT=1", minutes_max=360),
+        *(Step(f"soak-{run}", f"make soak ARGS={run}", minutes_max=90) for run in soak.RUNS),
     ),
     since=releases()[-1],
     may_skip_tests=True,
