@@ -257,7 +257,8 @@ def test_skipped_tests_are_counted_and_fail_the_gate(check, outcome):
 
 @pytest.mark.parametrize("step", [*GATE.steps, *PRE_RELEASE.steps], ids=lambda step: step.name)
 def test_each_step_is_in_the_manual_and_its_targets_and_files_exist(step: Step):
-    assert f"`{step.name}`" in (ROOT / "docs/contributing/releasing.md").read_text("utf-8")
+    name = re.sub("^soak-.*", "soak-NAME", step.name)
+    assert f"`{name}`" in (ROOT / "docs/contributing/releasing.md").read_text("utf-8")
     for target in re.findall(r"\bmake (\S+)", step.command):
         assert f"\n{target}:" in (ROOT / "Makefile").read_text("utf-8")
     for file in re.findall(r"(?:tests|\.ci)/\S+", step.command):
