@@ -300,8 +300,12 @@ class Meeting:
             return
         yield self.names
         has_crosses = self.method in ("plurality", "approval") and self.random.random() < 0.5
-        for marks in papers:
-            cells = dict.fromkeys(marks, "x") if has_crosses else self._numbers(marks)
+        numbers = [*map(self._numbers, papers)]
+        # The site rightly refuses higher numbers below nothing but ones, which may be totals.
+        if numbers[2:] and all({*each.values()} == {1} for each in numbers[:-1]):
+            numbers.reverse()
+        for each in numbers:
+            cells = dict.fromkeys(each, "x") if has_crosses else each
             yield [cells.get(name, 0 if self.method == "star" else "") for name in self.names]
 
     # --- the comparison ------------------------------------------------------------------------

@@ -50,6 +50,10 @@ def test_paper_ranks_that_look_like_scores_or_totals_agree_with_the_manual():
     assert not "\n".join(differences([749, 961, 2336, 2426, 2864, 3579, 9484]))
 
 
+def test_a_last_paper_ballot_below_low_numbers_is_no_total():
+    assert not "\n".join(differences([192264285, 192276870, 192286571, 192296642]))
+
+
 def test_the_second_implementation_imports_nothing_from_the_product():
     nodes = [*ast.walk(ast.parse(Path(manual.__file__).read_text()))]
     modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
