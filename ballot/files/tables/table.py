@@ -203,18 +203,19 @@ class _Table:
 
         Returns None if that command fails, unless a question of the form would then be missing.
         """
-        told = questions.told(answer.read, told)
+        method = answer.method or method
         try:
-            counts = self.counts(answer.method or method, told, is_trial=True)
+            counts = self.counts(method, questions.told(answer.read, told), is_trial=True)
+            if all(one.faulty for one in counts):  # a mistake must not hide the right answer
+                lines = counts[0].faulty
+                text = f"{answer.text}, without the mistakes in {listed_lines(lines)}"
+                answer = Answer(text, (*answer.read, f"no-ballots={listed(lines)}"), answer.method)
+                counts = self.counts(method, questions.told(answer.read, told), is_trial=True)
         except FileError:
             is_question = any(value.startswith("question=") for value in answer.read)
             text = f"{answer.text} (an error follows)"
             return answer._replace(text=text) if is_question else None
 
-        if all(one.faulty for one in counts):  # a mistake must not hide the right answer
-            lines = counts[0].faulty
-            text = f"{answer.text}, without the mistakes in {listed_lines(lines)}"
-            answer = Answer(text, (*answer.read, f"no-ballots={listed(lines)}"), answer.method)
         outcome = "a further question follows" if _doubt(counts) else counts[0].outcome
         return answer._replace(text=f"{answer.text} ({outcome})")
 

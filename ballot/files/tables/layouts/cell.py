@@ -61,7 +61,7 @@ def cells(table: Columns) -> Iterator[Option]:
         if table.kind == "s" or not (level or is_told or is_offered):
             continue
         layout = table.layout("cell", [j], f"the votes are in {table.name(j)}")
-        if title and level > Level.WEAK and not table.given:
+        if table.is_open(title) and level > Level.WEAK and not table.given:
             layout = table.question(title)
         words = tuple(table.told.words.split(">")) if table.told.words else ()
         for counted in table.with_counts(table.option("cell", [j], level, layout, words=words)):

@@ -87,6 +87,10 @@ class Columns(Frame):
         text = f"the {'motion' if method else 'question'} {(quoted if is_clear else repr)(title)}"
         return Decision(LAYOUT, text, (f"question={title}",), method)
 
+    def is_open(self, title: str) -> bool:
+        """Returns whether a title can be offered. One that the user has named would ask again."""
+        return bool(title) and key(title) != key(self.told.question or "")
+
     @cached_property
     def _shortened_titles(self) -> Counter[str]:
         """How many questions have each title once `quoted` has cut out its middle."""

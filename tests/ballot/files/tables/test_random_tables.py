@@ -26,7 +26,7 @@ def is_right(result, table):
 @pytest.mark.parametrize(
     "seeds",
     [
-        range(40),
+        [*range(40), 637, 1762],
         pytest.param(range(40, 150), marks=pytest.mark.long),
         pytest.param(range(150, 3_000), marks=VERY_LONG),
     ],

@@ -12,6 +12,7 @@ from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
 from ballot.files.tables.questions import AmbiguousTable, told
+from tests.ballot.files.tables.answers import expanded
 from tests.ballot.files.tables.random_tables import random_table
 
 DATA = Path(__file__).parents[3] / "data"
@@ -128,3 +129,14 @@ def test_a_title_keeps_its_number_as_a_column_of_a_turned_table(load):
     text = "Board\nCandidate,Pia,Quin,Ron\nAnn,1,1,2\nBen,2,2,1\n"
 
     assert counted(load(text, "irv", "shape=turned", "columns=3,4")).winners == ("Ann",)
+
+
+def test_a_question_that_may_be_a_title_is_not_offered_again(tmp_path):
+    file = tmp_path / "votes.csv"
+    file.write_text(expanded("Vote 2026 / Second round, by paper / Fay,Cy / 3*Fay / 4*x / 4*,x"))
+
+    with pytest.raises(AmbiguousTable) as question:
+        load_election(file, method="plurality", told=told(["question=Second round"]))
+
+    answers = question.value.doubt.answers
+    assert ("question=Second round",) not in [answer.read for answer in answers]
