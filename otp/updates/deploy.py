@@ -350,11 +350,12 @@ class Deployer:
         """Ends `--no-migrate`, which has failed if children still wait for a migration."""
         self._update.is_migrating = True
         self._summary.report(step="migrating")
+        was_held_up = bool(holding_migrations(self._supervisors))
         yield from await_holding_runs(self._update)
         self._update.is_migrating = False
         self._summary.report(step="reloading")
         yield from end_waits(self._update, also_stopped=True)
-        if holding_migrations(self._supervisors):
+        if was_held_up or holding_migrations(self._supervisors):
             yield from self._code.next_step.await_starts()
         if holding := holding_migrations(self._supervisors):
             raise UpdateAborted(

@@ -9,14 +9,18 @@ from otp.core.tree import WireChild
 from otp.spec.diff import is_awaited
 from otp.supervisor.releases.manager import ReleaseManager
 from otp.supervisor.running import Child, RunningSupervisor
-from otp.supervisor.states import held_up_by, is_waiting
+from otp.supervisor.states import held_up_by, is_waiting, planned_state
 from otp.updates.deploy_plan import is_dynamic
 
 
 def is_starting(root: RunningSupervisor | None) -> bool:
-    """Whether a child is starting, or waits for a sibling."""
-    children = (child for child, _ in lasting_children(root))
-    return any(is_waiting(one) or (one.process and one.process.starting) for one in children)
+    """Whether a child is starting, is about to start, or waits for a sibling."""
+    return any(_is_starting(child) for child, _ in lasting_children(root))
+
+
+def _is_starting(child: Child) -> bool:
+    is_next = not child.is_active and planned_state(child) == "active"
+    return is_next or is_waiting(child) or bool(child.process and child.process.starting)
 
 
 def stopped_blocker(root: RunningSupervisor | None, releases: ReleaseManager) -> str:

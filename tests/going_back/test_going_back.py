@@ -108,6 +108,10 @@ def test_a_rollback_that_fails_between_two_crashes_names_the_release_before():
     assert play([9101259], bad_days)["bad days: deploy --no-migrate"]
 
 
+def test_skipping_a_migration_names_the_child_that_then_fails_to_start():
+    assert play([125646246, 125646691], bad_days)["bad days: deploy --no-migrate"]
+
+
 def sleep_through_run(update, path, seconds):
     return update.until(lambda: not update.supervisors.process_at(path), seconds)
 
