@@ -32,7 +32,7 @@ NOT_FAILED = """
     brk mmap munmap mremap mprotect madvise futex rseq set_robust_list exit exit_group getrandom
     getpid getppid gettid getuid geteuid getgid getegid getpgid getcwd uname sysinfo prlimit64 umask
     rt_sigaction rt_sigprocmask rt_sigreturn restart_syscall kill wait4 waitid clock_gettime
-    clock_nanosleep epoll_wait epoll_pwait poll ppoll sched_yield
+    clock_nanosleep epoll_wait epoll_pwait poll ppoll sched_yield sched_getaffinity prctl
     close ioctl lseek fstat listen shutdown getsockname getpeername getsockopt setsockopt
     read write fcntl dup
 """.split()  # noqa: SIM905
