@@ -47,7 +47,7 @@ kubectl() {
   [ "$1" != -i ] || shift
   local pod=$PODS/$1
   shift 2
-  [ -e "$pod/running" ] && OTP_RUNS_DIR=$pod/run "${@//\\/data/$pod/data}"
+  [ -e "$pod/running" ] && env -C "$WORKDIR" OTP_RUNS_DIR=$pod/run "${@//\\/data/$pod/data}"
 }
 """
 """Without a kubelet, `kubectl exec` runs its command here, with the pod's volume as /data.
@@ -94,6 +94,7 @@ class Shop:
             "PODS": str(self._pods_folder / self._namespace),
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
+            "WORKDIR": str(ROOT),  # as in a pod, commands run in the node's folder
         }
         done = subprocess.run(
             ["timeout", str(WAIT_SECONDS), "bash", "-ec", EXEC + command],
