@@ -7,6 +7,7 @@ from collections import deque
 
 from ballot.files.dataset import counted
 from ballot.files.load import load_election
+from ballot.files.reading import FileError
 from ballot.files.tables.outcomes import outcome_of
 from ballot.files.tables.questions import AmbiguousTable, told
 from ballot.files.vacancies import check_vacancy_rule
@@ -42,6 +43,10 @@ def outcomes(file, method, read=(), **options):
             if any(value.startswith("words=") for value in read):
                 answers = answers[:1]  # six words have 720 orders
             waiting += [(one.method or method, (*read, *one.read), one.text) for one in answers]
+        except FileError as error:
+            # After an answer that takes voters for candidates, similar names are the next question.
+            if not (tried and "may be misspelled" in str(error)):
+                raise
         if not waiting:
             return results, tried > 0
     raise AssertionError(f"the questions do not end: {read}")
