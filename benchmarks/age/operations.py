@@ -204,5 +204,10 @@ def partials(folder: Path) -> Iterator[Step]:
 
 @operation("an executor runs a new lambda", fills_after=FUNCTIONS_MAX)
 def lambdas(folder: Path) -> Iterator[Step]:
+    def step(number: int) -> None:
+        # Python shares small integers, so with a number the first lambdas would be smaller.
+        text = f"call {number}"
+        executor.submit(lambda: text).result(SECONDS_MAX)
+
     with otp.Executor(1) as executor:
-        yield lambda number: executor.submit(lambda: number).result(SECONDS_MAX)
+        yield step
