@@ -6,6 +6,7 @@ The part `objects` measures the CPU time of all processes for lists of dataclass
 
 from __future__ import annotations
 
+import multiprocessing
 import subprocess
 import sys
 import tempfile
@@ -22,6 +23,8 @@ from benchmarks.report import Results, Row, at_most_times, percentile, repeats, 
 from benchmarks.support.cpu import seconds_with_children
 
 PROCESSES: Final = 2
+FORK: Final = multiprocessing.get_context("fork")
+"""The standard pool is at its fastest with a fork."""
 ITEMS, ITEMS_QUICK = 5_000, 500
 PAIRS, PAIRS_QUICK = 5, 1
 """Rows with few items have `PAIRS` in a quick run, too: one round of them is mostly noise."""
@@ -50,7 +53,7 @@ if __name__ == "__main__":
 """A script that prints its first result. "spawn" needs it as a file."""
 CALLS: Final = 10_000
 SCRIPT: Final = """
-import sys
+import multiprocessing, sys
 from concurrent.futures import ProcessPoolExecutor
 import otp
 
@@ -59,8 +62,8 @@ LARGE = bytes(40_000_000)
 def work(n):
     return len(LARGE) + n
 
-kind = otp.Executor if sys.argv[1] == "script" else ProcessPoolExecutor
-with kind(2) as executor:
+fork = multiprocessing.get_context("fork")
+with otp.Executor(2) if sys.argv[1] == "script" else ProcessPoolExecutor(2, fork) as executor:
     calls = [executor.submit(work, n) for n in range(int(sys.argv[2]))]
     assert [call.result() for call in calls] == [work(n) for n in range(len(calls))]
 """
@@ -188,7 +191,7 @@ def measure(quick: bool) -> Results:
     with (
         otp.start(tree) as node,
         otp.Executor(node) as executor,
-        ProcessPoolExecutor(PROCESSES) as floor,
+        ProcessPoolExecutor(PROCESSES, FORK) as floor,
     ):
         pools: dict[str, Callable[[], Iterable[int]]] = {
             "floor": lambda: floor.map(compute, range(items)),
@@ -248,7 +251,7 @@ def small_calls(quick: bool) -> dict[str, list[float]]:
     times: dict[str, list[float]] = defaultdict(list)
     with (
         otp.Executor(PROCESSES) as executor,
-        ProcessPoolExecutor(PROCESSES) as floor,
+        ProcessPoolExecutor(PROCESSES, FORK) as floor,
         tempfile.NamedTemporaryFile("w", suffix=".py") as script,
     ):
         script.write(FIRST)
