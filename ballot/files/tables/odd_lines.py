@@ -173,14 +173,11 @@ class _Judge:
         above = [j for j in numbers if value(row[j]) > highest[j]]
         if not above or any(value(row[j]) < highest[j] for j in numbers):
             return BALLOT
-        zeros = [self._columns[j][:i] for j in self._numbers if j and row[j] == "0"]
-        if any(value(cell) > 1 for column in zeros for cell in column):
-            return BALLOT  # a score, since no total has a 0 below higher numbers
 
         ones = [j for j in numbers if highest[j] <= 1]  # a first column can have counts instead
         are_marks = sum(highest[j] == 1 for j in above) > 1 and {*numbers} <= {0, *ones}
         if not self._adds_up(i, numbers):
-            return RATHER_NONE if are_marks and i > 1 else BALLOT
+            return RATHER_NONE if are_marks else BALLOT
         texts = [c for c, usual in zip(row, self._kinds, strict=True) if c and usual not in VOTES]
         if any(map(is_sum, row)) or (not texts and {"text", "mark"} & {*self._kinds}):
             return NONE

@@ -107,10 +107,19 @@ def _motion_fields(random, shares):
     return form
 
 
+def _may_end_with_totals(table):
+    """Whether each number in the last line is at least as high as all above it."""
+    rows = [line.split(",") for line in table.splitlines()[1:]]
+    numbers = ([int(cell) if cell.isdecimal() else 0 for cell in row] for row in rows)
+    columns = [column for column in zip(*numbers, strict=True) if column[-1]]
+    return bool(columns) and all(column[-1] == max(column) for column in columns)
+
+
 class Meeting:
     """Does random things in a vote, and keeps its own record of them for `manual`."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, *, allows_doubts=False):
+        self.allows_doubts = allows_doubts
         self.random = Random(seed)
         self.tellers = Random(f"tellers {seed}")
         self.form = random_form(self.random)
@@ -283,7 +292,14 @@ class Meeting:
         elif filled:
             lines = (",".join(map(str, row)) + "\n" for row in self._rows(filled))
             self.table = "".join(lines).replace(NOBODY, "None of these")
-        self.vote.enter_box(len(self.paper), +totals, self.table)
+        try:
+            self.vote.enter_box(len(self.paper), +totals, self.table)
+        except ValueError:
+            if not (self.allows_doubts and _may_end_with_totals(self.table)):
+                raise
+            headings, *lines = self.table.splitlines(keepends=True)
+            self.table = "".join([headings, lines.pop(), *lines])
+            self.vote.enter_box(len(self.paper), +totals, self.table)
 
     def _rows(self, papers):
         """Yields a spreadsheet with a column for each choice, or for each candidate."""
@@ -300,12 +316,8 @@ class Meeting:
             return
         yield self.names
         has_crosses = self.method in ("plurality", "approval") and self.random.random() < 0.5
-        numbers = [*map(self._numbers, papers)]
-        # The site rightly refuses higher numbers below nothing but ones, which may be totals.
-        if numbers[2:] and all({*each.values()} == {1} for each in numbers[:-1]):
-            numbers.reverse()
-        for each in numbers:
-            cells = dict.fromkeys(each, "x") if has_crosses else each
+        for marks in papers:
+            cells = dict.fromkeys(marks, "x") if has_crosses else self._numbers(marks)
             yield [cells.get(name, 0 if self.method == "star" else "") for name in self.names]
 
     # --- the comparison ------------------------------------------------------------------------
@@ -368,10 +380,13 @@ class Meeting:
         assert result.vacant == vacant or not result.rules.vacant_seats, f"{result.vacant} vacant"
 
 
-def differences(seeds):
-    """Yields a description of each vote that fails, or that differs from the manual."""
+def differences(seeds, *, allows_doubts=False):
+    """Yields a description of each vote that fails, or that differs from the manual.
+
+    With `allows_doubts`, the site may refuse a last line that looks like totals. It then moves up.
+    """
     for seed in seeds:
-        meeting = Meeting(seed)
+        meeting = Meeting(seed, allows_doubts=allows_doubts)
         try:
             meeting.hold()
             meeting.compare()
@@ -389,7 +404,7 @@ def main():
     parser.add_argument("--votes", type=int, default=5000, help="how many votes to hold")
     given = parser.parse_args()
     wrong = 0
-    for text in differences(range(given.seed, given.seed + given.votes)):
+    for text in differences(range(given.seed, given.seed + given.votes), allows_doubts=True):
         wrong += 1
         print(text, flush=True)
     print(f"{wrong:,} of {given.votes:,} votes from seed {given.seed} differ from the manual")

@@ -50,8 +50,9 @@ def test_paper_ranks_that_look_like_scores_or_totals_agree_with_the_manual():
     assert not "\n".join(differences([749, 961, 2336, 2426, 2864, 3579, 9484]))
 
 
-def test_a_last_paper_ballot_below_low_numbers_is_no_total():
-    assert not "\n".join(differences([192264285, 192276870, 192286571, 192296642]))
+def test_a_last_paper_ballot_that_may_be_a_total_counts_once_it_has_moved_up():
+    seeds = [192264285, 192276870, 192296642, 192320396, 192343648]
+    assert not "\n".join(differences(seeds, allows_doubts=True))
 
 
 def test_the_second_implementation_imports_nothing_from_the_product():

@@ -285,3 +285,11 @@ def test_all_errors_come_at_once(load):
 def test_a_score_cannot_be_a_name(load):
     with pytest.raises(FileError, match="'Ann' is not a score; expected a score in each column"):
         load(HEAD + "Ann,3\n4,3,1\n", "star")
+
+
+def test_totals_of_first_choices_are_not_counted_as_a_ballot_unasked(tmp_path):
+    file = tmp_path / "votes.csv"
+    file.write_text("Ann,Ben,Cy\n1,,\n1,,\n,1,2\n1,,\n,1,\n3,2,0\n")
+
+    with pytest.raises(FileError, match="whether line 7 has votes"):
+        load_election(file, method="schulze")
