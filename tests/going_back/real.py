@@ -122,7 +122,7 @@ class RealSite:
         done = self._project.otp(*words)
         if words[0] == "stop":
             self._await_exit()
-        elif words[0] == "run" and done.returncode == 0:
+        elif words[0] == "run":  # it also fails if the node runs, but a child keeps crashing
             with suppress(otp.OtpError, OSError, ValueError):  # it has exited already
                 self._pid = self._project.connect().processes()[0].pid
         return done.stdout + done.stderr
