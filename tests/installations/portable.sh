@@ -56,8 +56,9 @@ echo "umask $UMASK, $OPEN_FILES open files, ${settings[*]}"
 settings+=(PATH=$programs "${for_pip[@]}")
 
 cd $home/ballot
-python=$(as_stranger "${PYTHON:-python3}" -c \
-    'import ensurepip, os, sys; print(os.path.realpath(sys.executable))') \
-    || give_up 'ordinary users have no Python with venv: install python3-venv, or set PYTHON'
+# The system's own Python, which is all that the user's PATH has, may be too old.
+python=$("${PYTHON:-python3}" -c 'import os, sys; print(os.path.realpath(sys.executable))')
+as_stranger "$python" -c 'import ensurepip' \
+    || give_up "ordinary users cannot use $python with venv: install python3-venv, or set PYTHON"
 as_stranger make demo PYTHON="$python"
 as_stranger make test PYTHON="$python" "$@"
