@@ -24,6 +24,8 @@ from test.support import script_helper
 import otp
 from otp.core.system.linux import open_pidfd
 
+NOT_RUN = ".test_broken_process_pool_traceback"
+"""It expects a broken pool: its calls wait for ever unless a crash fails them all."""
 AT_ONCE = 6  # most of the tests sleep
 TEST_SECONDS_MAX = 60
 WAIT_SECONDS_MAX = 15
@@ -122,7 +124,7 @@ def finish(test, pid, output):
 def main(pool, method):
     support.SHORT_TIMEOUT = WAIT_SECONDS_MAX
     replace_pools()
-    waiting = list(find_tests(pool, method))
+    waiting = [test for test in find_tests(pool, method) if not test.id().endswith(NOT_RUN)]
     running = {}  # by pidfd, the oldest first
     while waiting or running:
         while waiting and len(running) < AT_ONCE:

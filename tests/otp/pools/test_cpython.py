@@ -48,9 +48,6 @@ INTENDED_FAILURES = {
     "test_pool_worker_lifetime": "_repopulate_pool",
     "test_resource_warning": "it sets _state",
 }
-INTENDED_HANGS = {
-    "test_broken_process_pool_traceback": "its calls wait for ever, unless a crash fails them all",
-}
 
 pytestmark = [
     pytest.mark.long,
@@ -74,8 +71,7 @@ def test_only_the_listed_tests_of_cpython_fail(pool, method, tmp_path, monkeypat
     unexpected = [
         f"{name} {outcome}:\n{output}"
         for name, outcome, output in tests
-        if (outcome == "failed" and name not in INTENDED_FAILURES)
-        or (outcome == "timed out" and name not in INTENDED_HANGS)
+        if outcome == "timed out" or (outcome == "failed" and name not in INTENDED_FAILURES)
     ]
     assert not unexpected, "\n".join(unexpected)
     assert sum(outcome == "passed" for _, outcome, _ in tests) >= PASSED_MIN[pool]
