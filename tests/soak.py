@@ -5,7 +5,8 @@ import secrets
 import subprocess
 import sys
 
-CANNOT_RUN = 77
+from tests.release_check.runner import CANNOT_RUN
+
 FAR_LINKS = "--round-trip 80 --jitter 20 --loss 1"
 
 RUNS = {
